@@ -247,6 +247,15 @@ impl Statements {
             .extend(outline.is_view.then_some(Effect::Recompute));
         let spec = compiled?;
         change.flow = spec.flow();
+        let old = self.streams.host.deployment(&StreamSpec::key(name));
+        if let Some(old) = old.as_ref().and_then(StreamSpec::of)
+            && old.semantics.meaning != spec.semantics.meaning
+        {
+            change.effects.push(format!(
+                "its SQL goes from version {} of meaning to {}, which can change its results",
+                old.semantics.meaning.0, spec.semantics.meaning.0
+            ));
+        }
         if !change.recreate {
             let stored = self.streams.host.deployment(&StreamSpec::key(name));
             client.require_new_stream(&spec, stored.as_ref())?;

@@ -12,7 +12,7 @@ use millstream_operations::{
     Condition, CreatedStream, Format, Matches, QueryResult, SkippedRecords,
 };
 use millstream_record::Columns;
-use millstream_sql::{Command, Outcome, Parameter, Request, SavedViews, split_statements};
+use millstream_sql::{Command, Meaning, Outcome, Parameter, Request, SavedViews, split_statements};
 use millstream_task::{Author, Error as TaskError};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
@@ -110,7 +110,12 @@ impl Statements {
         let statements = split_statements(sql)?;
         if !statements.iter().all(|one| has_several_steps(one)) {
             return self
-                .run_all(self.client(caller.clone()), statements, values, format)
+                .run_all(
+                    self.client(caller.clone()),
+                    statements,
+                    (values, None),
+                    format,
+                )
                 .await;
         }
         // A client that disconnects must not leave a view deleted, or its readers stopped.
@@ -120,7 +125,7 @@ impl Statements {
         self.tasks
             .spawn_until_stopped("CREATE or DROP", async move {
                 let _ = sender.send(
-                    this.run_all(this.client(caller), statements, values, format)
+                    this.run_all(this.client(caller), statements, (values, None), format)
                         .await,
                 );
             });
@@ -135,6 +140,7 @@ impl Statements {
         &self,
         mut caller: Caller,
         sql: &str,
+        meaning: Meaning,
     ) -> Result<QueryResult, TaskError> {
         let statements = split_statements(sql)?;
         let image = self.views.0.image();
@@ -155,20 +161,26 @@ impl Statements {
                 }
                 let query = view.value["query"].as_str().unwrap_or_default();
                 queries.push(query.to_owned());
-                views.insert(name, query.to_owned());
+                let meaning = Meaning::deserialize(&view.value["meaning"]).unwrap_or_default();
+                views.insert(name, (query.to_owned(), meaning));
             }
         }
         let mut client = self.client(caller);
         client.session.views = Arc::new(FixedViews(views));
-        self.run_all(client, statements, Vec::new(), Format::Json)
-            .await
+        self.run_all(
+            client,
+            statements,
+            (Vec::new(), Some(meaning)),
+            Format::Json,
+        )
+        .await
     }
 
     async fn run_all(
         &self,
         client: Client,
         statements: Vec<String>,
-        values: Vec<Value>,
+        (values, meaning): (Vec<Value>, Option<Meaning>),
         format: Format,
     ) -> Result<QueryResult, TaskError> {
         if statements.is_empty() {
@@ -194,6 +206,7 @@ impl Statements {
         let request = |sql: String| Request {
             sql,
             parameters: parameters.clone(),
+            meaning,
             ..Request::default()
         };
         let content_type = engine_format(format).media_type();
@@ -300,14 +313,14 @@ impl Statements {
 }
 
 /// Queries of plain views by name, which a replacement during the statement does not change.
-struct FixedViews(BTreeMap<String, String>);
+struct FixedViews(BTreeMap<String, (String, Meaning)>);
 
 impl SavedViews for FixedViews {
     fn names(&self) -> Vec<String> {
         self.0.keys().cloned().collect()
     }
 
-    fn query(&self, name: &str) -> Option<String> {
+    fn get(&self, name: &str) -> Option<(String, Meaning)> {
         self.0.get(name).cloned()
     }
 }

@@ -10,7 +10,9 @@ use millstream_metadata::deployments::{Delete, Put, SAVED_VIEW};
 use millstream_quorum::Handle as Quorum;
 use millstream_sql::objects::PlainViewSpec;
 use millstream_sql::system_rows::ViewRow;
-use millstream_sql::{CreateView, Error, OnExisting, Outcome, SavedViews};
+use millstream_sql::{
+    CreateView, Error, Meaning, OnExisting, Outcome, SavedViews, has_same_tokens,
+};
 use millstream_task::Author;
 use millstream_task::object::parse_spec;
 use millstream_types::ErrorKind;
@@ -58,12 +60,21 @@ impl QuorumViews {
                 message,
             });
         }
+        let repeated = self
+            .get(name)
+            .filter(|(old, _)| has_same_tokens(old, query));
+        let meaning = repeated.map_or(Meaning::CURRENT, |(_, meaning)| meaning);
         let query = query.clone();
         let record = DeploymentRecord {
             kind: SAVED_VIEW.to_owned(),
             name: name.clone(),
             generation,
-            value: json!(PlainViewSpec { query, author }).into(),
+            value: json!(PlainViewSpec {
+                query,
+                author,
+                meaning
+            })
+            .into(),
         };
         Ok(Put(record))
     }
@@ -80,10 +91,11 @@ impl SavedViews for QuorumViews {
             .collect()
     }
 
-    fn query(&self, name: &str) -> Option<String> {
+    fn get(&self, name: &str) -> Option<(String, Meaning)> {
         let image = self.0.image();
         let stored = image.deployment(SAVED_VIEW, name)?;
-        Some(parse_spec::<PlainViewSpec>(&stored.value).ok()?.query)
+        let spec: PlainViewSpec = parse_spec(&stored.value).ok()?;
+        Some((spec.query, spec.meaning))
     }
 }
 

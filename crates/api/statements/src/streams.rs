@@ -287,7 +287,7 @@ impl Streams {
     pub(crate) async fn deploy(
         &self,
         caller: &Caller,
-        spec: StreamSpec,
+        mut spec: StreamSpec,
         rollout: Rollout,
     ) -> Result<Created, TaskError> {
         let mut change = rollout.change;
@@ -295,6 +295,8 @@ impl Streams {
             change.delete_schemas(topic);
         }
         let key = StreamSpec::key(&spec.name);
+        let old = self.host.deployment(&key).as_ref().and_then(StreamSpec::of);
+        spec.number_state(old.as_ref(), self.clock.now());
         let mut value = json!(spec);
         // The spec names its topics only while it parses, so this comes before the changes below.
         self.host

@@ -27,6 +27,7 @@ use millstream_task::{
     Kind, Plan, SourcePlan, Work,
 };
 use millstream_types::ErrorKind;
+use millstream_upgrade::Meaning;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -71,6 +72,10 @@ pub struct AlertSpec {
     /// Seconds for which a key must be missing before it resolves; 300 by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolve_after_seconds: Option<u32>,
+    /// Version of meaning of `sql`.
+    #[schemars(skip)]
+    #[serde(default, skip_serializing_if = "Meaning::is_first")]
+    pub meaning: Meaning,
 }
 
 impl AlertSpec {
@@ -156,7 +161,7 @@ pub trait AlertQueries: Send + Sync + 'static {
     fn check(&self, sql: &str) -> Result<(), TaskError>;
 
     /// Starts a query with the rights of the alert's present author.
-    async fn run(&self, alert: &DeploymentKey, sql: &str) -> Result<AlertRows, TaskError>;
+    async fn run(&self, alert: &DeploymentKey, spec: &AlertSpec) -> Result<AlertRows, TaskError>;
 }
 
 /// Alerts as a kind of deployment.
@@ -192,6 +197,16 @@ impl Alerts {
 impl Kind for Alerts {
     fn kind(&self) -> DeploymentKind {
         AlertSpec::KIND
+    }
+
+    async fn complete(&self, spec: &mut serde_json::Value) -> Result<(), TaskError> {
+        if let Some(fields) = spec
+            .as_object_mut()
+            .filter(|_| !Meaning::CURRENT.is_first())
+        {
+            fields.entry("meaning").or_insert(Meaning::CURRENT.0.into());
+        }
+        Ok(())
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {

@@ -305,6 +305,7 @@ impl Kind for Delays {
             // With a constant definition, the task never discards state by itself.
             names: millstream_task::ColumnNames::default(),
             definition: String::new(),
+            layout: None,
             operator: Box::new(move || {
                 Ok(Box::new(Holder::new(delays.clone(), &name, spec.clone())))
             }),

@@ -152,6 +152,7 @@ pub(crate) fn plan(
         // With a constant definition, the task never discards state by itself.
         names: millstream_task::ColumnNames::default(),
         definition: String::new(),
+        layout: None,
         operator: Box::new(move || {
             let made = StatefulFunction::new(&ports, &deployment, spec.clone(), caller.clone());
             Ok(Box::new(made.with_lease(limit.clone())))

@@ -2,6 +2,7 @@
 
 use crate::bind::{Binder, Targets};
 use crate::moving_frames::MovingFrames;
+use crate::semantics::{Semantics, check_meaning};
 use crate::stubs::Provider;
 use crate::{
     as_of, coercion, functions, guards, lateral, names, opaque_filters, optimizer_rules, orders,
@@ -52,6 +53,7 @@ pub async fn plan_statement(
     mut statement: Statement,
     targets: Option<&Targets>,
 ) -> Result<Planned> {
+    check_meaning(Semantics::meaning_in(state))?;
     syntax::scalar_tables::rewrite(&mut statement, state);
     let joined = names::resolve(state, &mut statement, true).await?;
     syntax::standard_sql(&mut statement).map_or(Ok(()), syntax::rewrite)?;

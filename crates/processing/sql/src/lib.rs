@@ -64,6 +64,7 @@ pub use both::view::health::OUT_OF_DATE;
 pub use both::view::spec::{OwnedSchema, StateSpec, ViewSpec};
 pub use millstream_schema::primary_key::primary_key;
 pub use millstream_sql_dialect::{Error, Listed, list_signatures, parse_instant, split_statements};
+pub use millstream_upgrade::Meaning;
 pub use node::distributed::{NodeStream, Nodes};
 pub use node::drop_statement::{drop_stream_name, drops_view};
 pub use node::files::bucket::{BucketConnections, BucketKeys};

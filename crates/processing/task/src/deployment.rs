@@ -133,7 +133,18 @@ pub trait DeploymentSpec: DeserializeOwned {
     /// Returns the spec of a deployment, unless it is of another kind or does not parse.
     #[must_use]
     fn of(deployment: &Deployment) -> Option<Self> {
-        (deployment.key.kind == Self::KIND).then(|| parse_spec(&deployment.spec).ok())?
+        (deployment.key.kind == Self::KIND).then(|| Self::from_stored(&deployment.spec).ok())?
+    }
+
+    /// Parses a spec, which an earlier release may have stored.
+    ///
+    /// # Errors
+    /// Those of [`parse_spec`].
+    fn from_stored(spec: &serde_json::Value) -> Result<Self, String> {
+        parse_spec(&millstream_upgrade::spec::convert(
+            Self::KIND.as_str(),
+            spec,
+        ))
     }
 }
 
@@ -293,6 +304,11 @@ pub trait DeploymentStore: Send + Sync + 'static {
             Some(next) => self.put(next).await,
             None => self.delete(key).await,
         }
+    }
+
+    /// Returns the feature level that all nodes of the cluster support.
+    fn feature_level(&self) -> i16 {
+        millstream_upgrade::LEVEL_SUPPORTED
     }
 
     /// Publishes at once the changes that this node has made without this port.

@@ -148,6 +148,10 @@ impl Host {
         Self { inner }
     }
 
+    pub(crate) fn feature_level(&self) -> i16 {
+        self.inner.store.feature_level()
+    }
+
     pub(crate) fn context(&self) -> &Context {
         &self.inner.context
     }

@@ -90,11 +90,11 @@ pub use source::{
     SourceReader,
 };
 pub use stateful::{
-    BatchDecoder, ColumnNames, Condition, Decoded, DiskOperator, DiskUsage, Frontier, Horizon,
-    InputEnds, InputPartition, InputTime, MergedBatch, MergedResult, MergedStop, MissingRows,
-    QueryStatus, Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator,
-    StatefulOutput, StatefulPlan, TimeChange, TimerOperator, ViewCommit, Waiting, WithTimers,
-    committed_state, committed_waiting, stored_shards,
+    BatchDecoder, ColumnNames, Condition, Decoded, DiskOperator, DiskUsage, Fate, Frontier,
+    Horizon, InputEnds, InputPartition, InputTime, MergedBatch, MergedResult, MergedStop,
+    MissingRows, QueryStatus, Rejection, StateLayout, StateSink, StatefulInput, StatefulMode,
+    StatefulOperator, StatefulOutput, StatefulPlan, StoredState, TimeChange, TimerOperator,
+    ViewCommit, Waiting, WithTimers, committed_state, committed_waiting, stored_shards,
 };
 pub use status::error_log::{LoggedError, LoggedLine};
 pub use status::held::Held;

@@ -18,6 +18,7 @@ mod event_time;
 mod frontier;
 mod function;
 mod horizon;
+mod identity;
 mod inputs;
 mod lookup;
 mod merge;
@@ -48,6 +49,7 @@ pub use changelog::{MissingRows, committed_state, stored_shards};
 pub use column_names::ColumnNames;
 pub use frontier::Frontier;
 pub use horizon::Horizon;
+pub use identity::{Fate, StateLayout, StoredState};
 pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
 pub use operator::{
     BatchDecoder, Condition, Decoded, DiskOperator, DiskUsage, Rejection, StateSink,
@@ -209,13 +211,13 @@ pub struct StatefulPlan {
     pub idle_timeout: Duration,
     /// Set if event time moves with the node's clock while all origins are idle.
     pub follows_clock: bool,
-    /// Identifies the format and meaning of the state. State with another fingerprint is never
-    /// restored.
+    /// Identifies the format and meaning of a state without a layout. A state with another identity
+    /// is never restored, and [`crate::Kind::fate`] decides about it.
     pub fingerprint: String,
-    /// The user's definition of the operator. State with another fingerprint is discarded if the
-    /// definition has changed too. Otherwise the task fails, because the inputs may no longer have
-    /// the records to compute the state again.
+    /// Identifies the user's definition. It is stored with a new state for [`crate::Kind::fate`].
     pub definition: String,
+    /// Set if the format of the state depends on a plan.
+    pub layout: Option<StateLayout>,
     /// Names of the columns, if the first output is the topic of a view.
     pub names: ColumnNames,
     /// Creates an operator without state.

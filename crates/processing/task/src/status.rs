@@ -320,6 +320,9 @@ pub struct DeploymentStatus {
     /// Set while a view without old rows is computed, so that its topic has only a part of its rows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
+    /// Time of the last commit of a state that this version keeps, but cannot continue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_at: Option<TimestampMs>,
     /// Progress that a source has reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<SourceProgress>,
@@ -593,6 +596,7 @@ impl StatusBoard {
             query: None,
             recomputing: false,
             partial: false,
+            stopped_at: None,
             progress: None,
             lake: None,
             waiting: None,

@@ -105,6 +105,7 @@ async fn create(node: &Node, Change { options, only }: Change<Create>) -> Result
         every_seconds: options.every,
         for_seconds: options.fire_after,
         resolve_after_seconds: options.resolve_after,
+        ..AlertSpec::default()
     };
     let answer = options.new.create(node, PATH, spec, only).await?;
     let sentence = format!(

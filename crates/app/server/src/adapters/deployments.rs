@@ -145,6 +145,10 @@ impl DeploymentStore for QuorumDeployments {
         }
     }
 
+    fn feature_level(&self) -> i16 {
+        self.quorum.image().feature_level()
+    }
+
     fn refresh(&self) {
         Self::refresh(self);
     }

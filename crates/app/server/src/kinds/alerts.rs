@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use millstream_access::Access;
-use millstream_events::{AlertQueries, AlertRows};
+use millstream_events::{AlertQueries, AlertRows, AlertSpec};
 use millstream_sql::{Command, split_statements};
 use millstream_statements::Statements;
 use millstream_task::{DeploymentKey, Error, Host};
@@ -29,7 +29,7 @@ impl AlertQueries for AuthorQueries {
         }
     }
 
-    async fn run(&self, alert: &DeploymentKey, sql: &str) -> Result<AlertRows, Error> {
+    async fn run(&self, alert: &DeploymentKey, spec: &AlertSpec) -> Result<AlertRows, Error> {
         let caller = match self.host.deployment(alert).and_then(|stored| stored.author) {
             Some(author) => self.access.on_behalf_of(&author)?,
             None => self.access.anonymous(Ipv4Addr::LOCALHOST.into()),
@@ -41,7 +41,10 @@ impl AlertQueries for AuthorQueries {
             );
             return Err(Error::new(ErrorKind::Unauthorized, message));
         }
-        let mut result = self.statements.query_unattended(caller, sql).await?;
+        let mut result = self
+            .statements
+            .query_unattended(caller, spec.query(), spec.meaning)
+            .await?;
         // The other warnings are lasting advice, such as about a faster way to read a topic.
         result
             .warnings

@@ -223,7 +223,7 @@ fn next_run(last_ms: Option<i64>, every_ms: i64, now_ms: i64) -> i64 {
 
 /// Passes the rows of the query to `sighting`. An error says why rows may be missing.
 async fn read(alert: &Alert, keys: &Keys, sighting: &mut Sighting) -> Result<(), String> {
-    let rows = alert.ports.queries.run(&alert.key, alert.spec.query());
+    let rows = alert.ports.queries.run(&alert.key, &alert.spec);
     let mut rows = rows.await.map_err(|error| error.message)?;
     let mut unread = Vec::new();
     while let Some(chunk) = rows.lines.try_next().await.map_err(|error| error.message)? {

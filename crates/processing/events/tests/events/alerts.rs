@@ -20,7 +20,11 @@ impl AlertQueries for Script {
         Ok(())
     }
 
-    async fn run(&self, _: &DeploymentKey, _: &str) -> Result<AlertRows, Error> {
+    async fn run(
+        &self,
+        _: &DeploymentKey,
+        _: &millstream_events::AlertSpec,
+    ) -> Result<AlertRows, Error> {
         let lines = match *self.0.lock() {
             // A chunk can end anywhere.
             Some(lines) => {

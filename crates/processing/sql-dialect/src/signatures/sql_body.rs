@@ -2,6 +2,7 @@
 
 use super::Parameter;
 use super::declared::{Code, declare};
+use crate::semantics::check_meaning;
 use crate::syntax::standard_sql;
 use crate::types::{Type, Written};
 use crate::walk::walk_expressions_mut;
@@ -11,6 +12,7 @@ use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArguments, Ident, SelectItem, SetExpr, Statement as Sql, Value,
 };
+use millstream_upgrade::Meaning;
 use std::iter::zip;
 use std::ops::ControlFlow;
 
@@ -21,6 +23,7 @@ pub struct SqlDefinition<'a> {
     pub arguments: &'a [(String, String)],
     pub result: &'a str,
     pub query: Statement,
+    pub meaning: Meaning,
     /// Set if the result is NULL when any argument is NULL.
     pub is_strict: bool,
 }
@@ -44,6 +47,7 @@ pub fn declare_sql_function(
     state: &mut SessionState,
     mut function: SqlDefinition<'_>,
 ) -> Result<(), Error> {
+    check_meaning(function.meaning)?;
     let mut arguments = Vec::new();
     for (number, (name, sql_type)) in zip(1.., function.arguments) {
         let name = match name.as_str() {

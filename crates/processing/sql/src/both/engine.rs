@@ -14,6 +14,7 @@ use crate::both::limits::{
 };
 use crate::both::log::{Log, SharedSystem};
 use crate::both::query::{Context, QueryStream, Threads};
+use crate::both::stream::header::Header;
 use crate::both::stream::spec::StreamSpec;
 use crate::both::topic::latest::LatestTable;
 use crate::both::topic::table::TopicTable;
@@ -49,6 +50,7 @@ use millstream_sql_dialect::{
     ScalarFunctions, build_session, constant_bytes_max, optimize, parse_query,
 };
 use millstream_task::{Deployment, FunctionRunner, Topics};
+use millstream_upgrade::Meaning;
 use states::States;
 use std::any::Any;
 use std::collections::HashMap;
@@ -193,10 +195,10 @@ impl Engine {
                 reason: error.to_string(),
             })??;
             spec.check_shards()?;
-            let old = if spec.view.is_none() && spec.late_topic.is_some() {
-                self.context().materialized.stream_spec(&spec.name)
-            } else {
-                self.context().materialized.spec(&spec.name)
+            let old = match (&spec.view, &spec.state) {
+                (Some(_), _) => self.materialized.spec(&spec.name),
+                (None, Some(_)) => self.materialized.stream_spec(&spec.name),
+                (None, None) => None,
             };
             Ok(self.keep_state(spec, old).await)
         })
@@ -348,6 +350,14 @@ impl Engine {
         self.materialized.host.get()
     }
 
+    /// Returns the version of meaning of the stored stream or view whose query a statement repeats.
+    pub(crate) fn kept_meaning(&self, sql: &str) -> Option<Meaning> {
+        let Header { name, query, .. } = Header::parse(sql).ok()?;
+        let views = &self.materialized;
+        let old = views.spec(&name).or_else(|| views.stream_spec(&name))?;
+        crate::has_same_tokens(&old.query, &query).then_some(old.semantics.meaning)
+    }
+
     pub(crate) fn view_spec(&self, name: &str) -> Option<StreamSpec> {
         self.materialized.spec(name)
     }
@@ -381,6 +391,7 @@ impl Engine {
                 .queries
                 .get_mut()
                 .clone_from(&state.plain_views);
+            *context.bindings.meanings.get_mut() = state.view_meanings.clone();
             context.bindings.schema_ids.clone_from(&state.schema_ids);
         }
         Arc::new(context)

@@ -46,7 +46,7 @@ pub(crate) struct KeyLookups(Mutex<HashMap<StatementKey, Arc<KeyLookup>>>);
 pub(crate) struct StatementKey {
     /// The search path is already applied to it.
     sql: String,
-    time_zone: Option<String>,
+    semantics: millstream_sql_dialect::Semantics,
     has_frontend: bool,
 }
 
@@ -85,7 +85,7 @@ impl StatementKey {
         (is_read && !request.parameters.is_empty() && request.sql.len() <= TEXT_BYTES_MAX).then(
             || Self {
                 sql: request.sql.clone(),
-                time_zone: request.time_zone.clone(),
+                semantics: request.semantics(),
                 has_frontend: request.frontend.is_some(),
             },
         )

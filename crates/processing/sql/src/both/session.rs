@@ -29,7 +29,8 @@ use command::{Command, CreateView, Insert, Write};
 use frontend::Frontend;
 use futures::future::BoxFuture;
 use insert_target::InsertTarget;
-use millstream_sql_dialect::unsupported;
+use millstream_sql_dialect::{Semantics, unsupported};
+use millstream_upgrade::Meaning;
 use parameters::{Parameter, parameter_count};
 use saved_views::SavedViews;
 use show::lists_queries;
@@ -43,6 +44,8 @@ pub struct Request {
     pub parameters: Vec<Parameter>,
     /// Name in the IANA database; `None` for UTC.
     pub time_zone: Option<String>,
+    /// Set for a stored query. A new statement has the current version.
+    pub meaning: Option<Meaning>,
     pub purpose: crate::Purpose,
     /// Set if the rows are written to a topic.
     pub is_stored: bool,
@@ -62,6 +65,13 @@ impl Request {
         Self {
             sql: sql.into(),
             ..Self::default()
+        }
+    }
+
+    pub(crate) fn semantics(&self) -> Semantics {
+        Semantics {
+            time_zone: self.time_zone.clone(),
+            meaning: self.meaning.unwrap_or(Meaning::CURRENT),
         }
     }
 }
@@ -190,7 +200,9 @@ impl Session {
                 .await?
                 .head();
         }
-        let context = self.context_in(request.time_zone.clone(), &[]);
+        let mut semantics = request.semantics();
+        semantics.meaning = (self.engine.kept_meaning(&request.sql)).unwrap_or(semantics.meaning);
+        let context = self.context_in(semantics, &[]);
         context.bindings.queries.lock().clone_from(&request.inlined);
         let spec = self
             .engine
@@ -246,7 +258,7 @@ impl Session {
         goal: Goal,
     ) -> BoxFuture<'_, Result<QueryStream, Error>> {
         Box::pin(async move {
-            let context = self.context_in(request.time_zone.clone(), &request.tails);
+            let context = self.context_in(request.semantics(), &request.tails);
             let admission = if lists_queries(&request.sql) {
                 &self.engine.listings
             } else {
@@ -267,12 +279,12 @@ impl Session {
     /// Creates the context of one query, without the topics and system rows that the caller may not
     /// see.
     pub(crate) fn context(&self) -> Arc<Context> {
-        self.context_in(None, &[])
+        self.context_in(Semantics::default(), &[])
     }
 
-    fn context_in(&self, time_zone: Option<String>, tails: &[Tail]) -> Arc<Context> {
+    fn context_in(&self, semantics: Semantics, tails: &[Tail]) -> Arc<Context> {
         let mut context = self.engine.unshared_context();
-        context.semantics.time_zone = time_zone;
+        context.semantics = semantics;
         context.log.uncommitted = Overlay::of(tails, self.uncommitted.as_ref());
         context.log.restrict(self.access.clone());
         context.files = self.engine.files(Some(self.access.clone()));

@@ -208,6 +208,7 @@ impl FunctionScope {
                     arguments: &function.arguments,
                     result: &function.returns(),
                     query,
+                    meaning: body.meaning,
                     is_strict: body.is_strict,
                 };
                 declare_sql_function(state, definition)?;

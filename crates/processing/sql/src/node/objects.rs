@@ -11,6 +11,7 @@ use millstream_task::object::{
     About, Finding, FindingKind, Flow, Footprint, ObjectId, ObjectKind, Registry, Repeats,
 };
 use millstream_task::{Author, DeploymentSpec, DeploymentStatus};
+use millstream_upgrade::Meaning;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -154,6 +155,8 @@ pub struct PlainViewSpec {
     /// Query after `AS`.
     pub query: String,
     pub author: Option<Author>,
+    #[serde(default, skip_serializing_if = "Meaning::is_first")]
+    pub meaning: Meaning,
 }
 
 struct PlainViews;

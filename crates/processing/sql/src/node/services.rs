@@ -210,7 +210,7 @@ impl Lookup {
                 Message::new(&schemas.by_version(&subject, version))
             }
             Self::SchemaVersions(subject) => Message::new(&schemas.version_ids(&subject)),
-            Self::SavedView(name) => Message::new(&views.and_then(|views| views.query(&name))),
+            Self::SavedView(name) => Message::new(&views.and_then(|views| views.get(&name))),
             Self::SavedViews => Message::new(&views.map(|views| views.names()).unwrap_or_default()),
             Self::ViewSpec(name) => Message::new(&engine.view_spec(&name)),
             Self::StreamSpec(name) => {

@@ -23,6 +23,7 @@ use datafusion::physical_plan::EmptyRecordBatchStream;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
 use millstream_sql_dialect::{Planned, check_distinct, name_columns, parse_query};
+use millstream_upgrade::Meaning;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -68,6 +69,7 @@ impl Planner {
         &self,
         name: &str,
         query: &str,
+        meaning: Meaning,
     ) -> Result<LogicalPlan, DataFusionError> {
         let invalid = |reason: &str| {
             Err(Error::Invalid {
@@ -90,7 +92,8 @@ impl Planner {
         standard_sql(&mut statement)
             .map(|sql| parameters::bind(sql, &[], false))
             .transpose()?;
-        let state = inner.state()?;
+        let mut state = inner.state()?;
+        self.context.semantics.with(meaning).configure(&mut state);
         name_columns(&state, &mut statement).await?;
         let plan = self.context.plan(&state, statement, Purpose::Read).await?;
         check_distinct(plan.schema().fields().iter().map(|field| field.name()))?;
@@ -116,7 +119,9 @@ impl Planner {
                 return Ok(empty(Arc::new(types)));
             }
             Goal::View(name) => {
-                let plan = self.view(name, &request.sql).await?;
+                let plan = self
+                    .view(name, &request.sql, self.context.semantics.meaning)
+                    .await?;
                 self.context.log.require_on_referenced(Right::Read)?;
                 plan
             }

@@ -357,7 +357,7 @@ impl SavedViews for Proxy {
         self.lookup(&Lookup::SavedViews).unwrap_or_default()
     }
 
-    fn query(&self, name: &str) -> Option<String> {
+    fn get(&self, name: &str) -> Option<(String, millstream_upgrade::Meaning)> {
         self.lookup(&Lookup::SavedView(name.to_owned())).ok()?
     }
 }

@@ -56,7 +56,7 @@ impl SavedViews for Caller {
         Vec::new()
     }
 
-    fn query(&self, _: &str) -> Option<String> {
+    fn get(&self, _: &str) -> Option<(String, millstream_sql::Meaning)> {
         None
     }
 }

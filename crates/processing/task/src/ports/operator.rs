@@ -367,6 +367,17 @@ pub trait Kind: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Decides about a stored state that does not fit the plan of a deployment.
+    fn fate(
+        &self,
+        deployment: &Deployment,
+        plan: &crate::StatefulPlan,
+        stored: &crate::StoredState,
+    ) -> crate::Fate {
+        let _ = (deployment, plan, stored);
+        crate::Fate::Stops
+    }
+
     /// Called before a deletion that is not forced. An error refuses it.
     async fn check_deletion(&self, deployment: &Deployment) -> Result<(), Error> {
         let _ = deployment;

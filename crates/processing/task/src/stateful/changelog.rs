@@ -4,6 +4,7 @@
 //! | key | value | written |
 //! |---|---|---|
 //! | `h` | [`Header`] as JSON | once, before all entries |
+//! | `l` | the text of the layout | with the first checkpoint that names it |
 //! | `e`, then the key of an entry | the entry, or null | when the entry changes |
 //! | `r`, then the key of a result | the result, or null | while a view is computed again |
 //! | `c` | [`Checkpoint`] as JSON | last in every transaction, and when records are skipped |
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
 pub(super) const HEADER: &[u8] = b"h";
+pub(super) const LAYOUT: &[u8] = b"l";
 pub(super) const ENTRY: &[u8] = b"e";
 pub(super) const STAGED: &[u8] = b"r";
 pub(super) const CHECKPOINT: &[u8] = b"c";
@@ -40,13 +42,15 @@ pub(crate) const CONFIGS: [(&str, &str); 4] = [
 ];
 const READ_BYTES_MAX: usize = 4 << 20;
 /// Number of offsets at the end of the changelog that a search for one entry reads first.
-const SEARCH_OFFSETS: i64 = 200_000;
+pub(super) const SEARCH_OFFSETS: i64 = 200_000;
 /// The same for a checkpoint, which ends every transaction.
-const CHECKPOINT_SEARCH_OFFSETS: i64 = 8;
+pub(super) const CHECKPOINT_SEARCH_OFFSETS: i64 = 8;
 /// Size at which a batch of entries is complete.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// Fingerprint and definition of the plan that wrote the entries.
+type TimedValue = (TimestampMs, Vec<u8>);
+
+/// Fingerprint and definition of the plan that began the state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Header {
     pub fingerprint: String,
@@ -93,6 +97,9 @@ pub(super) struct Checkpoint {
     /// End of the results that the state of a view has written to each partition of `output`.
     #[serde(default)]
     pub output_ends: Vec<Offset>,
+    /// [`crate::StateLayout::id`] of the entries. Release 0.4 neither writes nor reads it.
+    #[serde(default)]
+    pub layout: Option<u64>,
 }
 
 /// Rows that the topic of a view lacks.
@@ -110,7 +117,7 @@ impl Checkpoint {
     /// Returns all fields without their names, in the order in which `Deserialize` reads them.
     pub fn short(&self) -> impl Serialize {
         let fields = |input: &Vec<_>| Vec::from_iter(input.iter().map(TombstoneWatch::fields));
-        serde_json::json!([
+        let mut all = serde_json::json!([
             self.id,
             &self.inputs,
             &self.epochs,
@@ -128,7 +135,11 @@ impl Checkpoint {
             &self.joined_origins,
             &self.sorted,
             &self.output_ends,
-        ])
+        ]);
+        if let Some((all, layout)) = all.as_array_mut().zip(self.layout) {
+            all.push(layout.into());
+        }
+        all
     }
 }
 
@@ -166,7 +177,8 @@ pub async fn committed_state(
     deployment: &DeploymentKey,
     entry: &[u8],
 ) -> Result<Option<Vec<u8>>, Error> {
-    search(topics, deployment, &[ENTRY, entry].concat(), SEARCH_OFFSETS).await
+    let found = search(topics, deployment, &[ENTRY, entry].concat(), SEARCH_OFFSETS).await?;
+    Ok(found.map(|(_, value)| value))
 }
 
 /// Returns the rows that a view lacked at its last commit.
@@ -269,7 +281,7 @@ pub(super) async fn search_checkpoint(
     key: &DeploymentKey,
 ) -> Result<Option<Checkpoint>, Error> {
     let value = search(topics, key, CHECKPOINT, CHECKPOINT_SEARCH_OFFSETS).await?;
-    value.as_deref().map(parse).transpose()
+    value.map(|(_, value)| parse(&value)).transpose()
 }
 
 /// Like [`search_checkpoint`], after the end of the transaction that is open now.
@@ -283,13 +295,13 @@ pub(super) async fn settled_checkpoint(
     search_checkpoint(topics, key).await
 }
 
-/// Searches backwards for the value of a key, first in the last `offsets` offsets.
-async fn search(
+/// Searches backwards for the time and value of a key, first in the last `offsets` offsets.
+pub(super) async fn search(
     topics: &dyn Topics,
     deployment: &DeploymentKey,
     key: &[u8],
     mut offsets: i64,
-) -> Result<Option<Vec<u8>>, Error> {
+) -> Result<Option<TimedValue>, Error> {
     let Some(topic) = topics.topic(&topic_name(deployment)) else {
         return Ok(None);
     };
@@ -314,7 +326,7 @@ async fn last_value(
     partition: TopicPartition,
     mut range: Range<Offset>,
     key: &[u8],
-) -> Result<Option<Option<Vec<u8>>>, Error> {
+) -> Result<Option<Option<TimedValue>>, Error> {
     let corrupt =
         |error: millstream_record::Error| Error::new(ErrorKind::Corrupt, error.to_string());
     let mut last = None;
@@ -336,7 +348,8 @@ async fn last_value(
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
         if let Some(at) = (0..records.len()).rfind(|at| records.keys.get(*at) == Some(key)) {
-            last = Some(records.values.get(at).map(<[u8]>::to_vec));
+            let time = TimestampMs(records.timestamps[at]);
+            last = Some(records.values.get(at).map(|value| (time, value.to_vec())));
         }
         tokio::task::yield_now().await;
     }

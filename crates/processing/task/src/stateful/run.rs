@@ -252,6 +252,8 @@ impl Opening<'_> {
         let runner = self.runner;
         let ids = Vec::from_iter(self.topics.iter().map(|topic| topic.id));
         let restore = Restore {
+            runner,
+            transaction: &self.transaction,
             job: self.job,
             plan: self.plan,
             inputs: &ids,
@@ -296,12 +298,13 @@ impl Opening<'_> {
             runner,
             plan,
             job,
+            // The conversion of a state is no commit of the task.
+            is_dirty: self.transaction.commits() > 0,
             transaction: self.transaction,
             time: Timekeeper::new(&runner.context, plan, store.committed.as_ref()),
             store,
             inputs: Inputs::new(self.topics, runner.assignment(plan), mode.reading().join),
             mode,
-            is_dirty: false,
             group_offsets: Vec::new(),
         };
         // The box keeps the futures of the four modes off the caller's stack.

@@ -3,6 +3,7 @@
 
 use super::bisect::{BatchResult, apply};
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
+use super::identity;
 use super::on_disk::OnDisk;
 use super::{
     BatchDecoder, Condition, Decoded, DiskUsage, InputPartition, MergedBatch, MergedResult,
@@ -11,6 +12,7 @@ use super::{
 use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
 use crate::output::handle::Job;
+use crate::runner::Runner;
 use crate::status::StatusBoard;
 use crate::supervisor::panicked;
 use crate::{CommittedOffset, Copies, DeploymentKey, Error, ErrorPolicy};
@@ -47,6 +49,8 @@ pub(super) struct Store {
 
 /// The run whose state is restored.
 pub(super) struct Restore<'a> {
+    pub runner: &'a Runner,
+    pub transaction: &'a Transaction,
     pub job: &'a Job,
     pub shard: &'a DeploymentKey,
     pub plan: &'a StatefulPlan,
@@ -89,19 +93,22 @@ impl Store {
         loop {
             let reader = changelog::open(&job.context, restore.shard).await;
             let reader = reader.map_err(halt)?;
+            let last = changelog::checkpoint_before_barrier(&job.context, restore.shard, &reader);
+            let last = last.await.map_err(halt)?;
+            if !identity::reconcile(restore, &reader, last.as_ref()).await? {
+                continue;
+            }
             let mut store = Self::new(restore, &reader)?;
-            let restored = store.restore(restore, reader, needs_disk).await;
-            let Some(failure) = restored.transpose() else {
+            let Err(failure) = store.restore(restore, reader, last, needs_disk).await else {
                 return Ok(slot.insert(store));
             };
             let moves = store.disk.is_none() && store.needs_disk().await;
             let can_move = store.can_move();
             store.close().await;
             match failure {
-                Ok(other) => discard(restore, &other).await?,
-                Err(Halt::Aborted(_)) if moves && can_move => needs_disk = true,
-                Err(Halt::Aborted(error)) if moves => return Err(Halt::Failed(error)),
-                Err(ended) => return Err(ended),
+                Halt::Aborted(_) if moves && can_move => needs_disk = true,
+                Halt::Aborted(error) if moves => return Err(Halt::Failed(error)),
+                ended => return Err(ended),
             }
         }
     }
@@ -414,33 +421,20 @@ impl Store {
         Ok(true)
     }
 
-    /// Gives a new operator the committed state, in memory or on disk. If the changelog starts with
-    /// the header of another plan, returns that header instead.
+    /// Gives a new operator the committed state, in memory or on disk. `last` is its checkpoint.
     async fn restore(
         &mut self,
         restore: &Restore<'_>,
-        mut reader: RangeReader,
+        reader: RangeReader,
+        last: Option<Checkpoint>,
         needs_disk: bool,
-    ) -> Result<Option<Header>, Halt> {
-        let Job { context, key, .. } = restore.job;
-        if !self.can_move() {
-            return self.replay(restore, reader).await;
-        }
-        let last = changelog::checkpoint_before_barrier(context, restore.shard, &reader).await;
-        let last = last.map_err(halt)?;
-        if !needs_disk && !last.as_ref().is_some_and(|last| last.is_on_disk) {
+    ) -> Result<(), Halt> {
+        let key = &restore.job.key;
+        let is_on_disk = needs_disk || last.as_ref().is_some_and(|last| last.is_on_disk);
+        if !self.can_move() || !is_on_disk {
             return self.replay(restore, reader).await;
         }
         let end = reader.range.end;
-        let mut header = None;
-        while header.is_none()
-            && let Some(records) = reader.read(context).await.map_err(halt)?
-        {
-            header = changelog::find::<Header>(&records, HEADER)?;
-        }
-        if let Some(other) = header.filter(|header| header.fingerprint != self.header.fingerprint) {
-            return Ok(Some(other));
-        }
         if needs_disk {
             let name = &key.name;
             tracing::info!(
@@ -458,25 +452,14 @@ impl Store {
             disk.open_copy(&folder).await
         })
         .await?
-        .map_err(operator_halt)?;
-        Ok(None)
+        .map_err(operator_halt)
     }
 
     /// Like [`Self::restore`], from the whole changelog into the memory.
-    async fn replay(
-        &mut self,
-        restore: &Restore<'_>,
-        mut reader: RangeReader,
-    ) -> Result<Option<Header>, Halt> {
+    async fn replay(&mut self, restore: &Restore<'_>, mut reader: RangeReader) -> Result<(), Halt> {
         let context = &restore.job.context;
         let mut next = reader.read(context).await;
         while let Some(records) = next.map_err(halt)? {
-            let header = changelog::find::<Header>(&records, HEADER)?;
-            if let Some(other) =
-                header.filter(|header| header.fingerprint != self.header.fingerprint)
-            {
-                return Ok(Some(other));
-            }
             restore.report(reader.range.start, reader.range.end);
             self.committed = changelog::find(&records, CHECKPOINT)?.or(self.committed.take());
             let operator = self.operator.clone();
@@ -489,22 +472,8 @@ impl Store {
             restored?.map_err(operator_halt)?;
             next = read;
         }
-        Ok(None)
+        Ok(())
     }
-}
-
-/// Deletes the state of another plan, if it belongs to an earlier definition.
-async fn discard(restore: &Restore<'_>, other: &Header) -> Result<(), Halt> {
-    let Job { context, key, .. } = restore.job;
-    if other.definition == restore.plan.definition {
-        let message = format!(
-            "the state of {:?} belongs to another plan, because a schema or the version of Millstream has changed: reset it to earliest to compute it again",
-            key.name
-        );
-        return Err(Error::new(ErrorKind::Invalid, message).into());
-    }
-    let deleted = changelog::delete(context.topics.as_ref(), key).await;
-    deleted.map_err(halt)
 }
 
 pub(super) fn operator_halt(error: Error) -> Halt {

@@ -3,7 +3,7 @@
 
 use super::ahead::{Ahead, Current};
 use super::bisect::BatchResult;
-use super::changelog::{Changes, Checkpoint};
+use super::changelog::{Changes, Checkpoint, LAYOUT};
 use super::cursors::Cursor;
 use super::event_time::Event;
 use super::inputs::Inputs;
@@ -12,7 +12,7 @@ use super::mode::Mode;
 use super::shards::Assignment;
 use super::store::Store;
 use super::timekeeper::Timekeeper;
-use super::{Decoded, InputPartition, QueryStatus, StatefulPlan, Waiting, halt};
+use super::{Decoded, InputPartition, QueryStatus, StateLayout, StatefulPlan, Waiting, halt};
 use crate::commit::schedule::{CommitSchedule, Load};
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
@@ -27,6 +27,7 @@ use crate::{CommittedOffset, Error, State, TestClock, TopicView};
 use futures::future::try_join;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
+use millstream_upgrade::LEVEL_OF_LAYOUTS;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -466,6 +467,7 @@ impl<M: Mode> StatefulTask<'_, M> {
             || flushed.has_output
             || !flushed.changes.batches.is_empty()
             || self.store.has_outdated_copy(now)
+            || (self.layout().is_some() && self.stored_layout().is_none())
             || self
                 .inputs
                 .cursors
@@ -501,13 +503,19 @@ impl<M: Mode> StatefulTask<'_, M> {
     }
 
     /// Commits the open transaction with these changes of the state.
-    pub(super) async fn commit_changes(&mut self, changes: Changes) -> Result<(), Halt> {
+    pub(super) async fn commit_changes(&mut self, mut changes: Changes) -> Result<(), Halt> {
         let query = self.store.query_status().await;
         let waiting = self.store.waiting().await;
         let mut checkpoint = self.checkpoint(query.map_or(0, |query| query.failed_rows), waiting);
         self.time
             .sorting
             .amend(&mut checkpoint, &self.inputs.cursors);
+        if let Some(layout) = self.layout()
+            && self.stored_layout().is_none()
+        {
+            checkpoint.layout = Some(layout.id(checkpoint.failed_rows));
+            changes.push(LAYOUT, &[], Some(layout.text.as_bytes()));
+        }
         let owed = self.time.sorting.sorter.owed();
         let Checkpoint {
             stored_time,
@@ -549,6 +557,16 @@ impl<M: Mode> StatefulTask<'_, M> {
         Ok(())
     }
 
+    /// Returns the layout of the plan, once all nodes can read a checkpoint that names one.
+    fn layout(&self) -> Option<&StateLayout> {
+        let layout = self.plan.layout.as_ref();
+        layout.filter(|_| self.runner.host.feature_level() >= LEVEL_OF_LAYOUTS)
+    }
+
+    fn stored_layout(&self) -> Option<u64> {
+        self.store.committed.as_ref()?.layout
+    }
+
     fn checkpoint(&self, failed_rows: u64, waiting: Option<Waiting>) -> Checkpoint {
         let mut inputs: Vec<_> = self
             .inputs
@@ -585,6 +603,9 @@ impl<M: Mode> StatefulTask<'_, M> {
             waiting,
             sorted: Vec::new(),
             output_ends: Vec::new(),
+            layout: (self.plan.layout.as_ref())
+                .filter(|_| self.stored_layout().is_some())
+                .map(|layout| layout.id(failed_rows)),
         };
         M::describe(self, &mut checkpoint);
         checkpoint

@@ -8,12 +8,13 @@ use millstream_record::Columns;
 use millstream_task::object::{Footprint, Repeats};
 use millstream_task::{
     BatchDecoder, Condition, Decoded, Deployment, DeploymentKey, DeploymentKind, DiskOperator,
-    Error, Failure, Host, InputPartition, Kind, Outcome, Plan, Rejection, ResetTo, State,
-    StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan,
-    TimeChange, Topics, Work,
+    Error, Failure, Fate, Host, InputPartition, Kind, Outcome, Plan, Rejection, ResetTo, State,
+    StateLayout, StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput,
+    StatefulPlan, StoredState, TimeChange, Topics, Work,
 };
 use millstream_task_memory::Operation;
 use millstream_types::{ErrorKind, Offset, TimestampMs};
+use millstream_upgrade::state::{Conversion, Step};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -187,6 +188,8 @@ pub struct Counters {
     idle: Arc<AtomicU32>,
     /// Part of the fingerprint that is not part of the definition.
     version: AtomicU32,
+    /// Version of the layout; 0 for a plan without one.
+    layout: AtomicU32,
     is_stream: AtomicBool,
 }
 
@@ -207,6 +210,20 @@ impl Kind for Counters {
         Ok(())
     }
 
+    fn fate(&self, _: &Deployment, plan: &StatefulPlan, stored: &StoredState) -> Fate {
+        /// Swaps the keys `a` and `b`.
+        const STEPS: &[Step] = &[Step {
+            layout: |old| old.ends_with("v1\n").then(|| old.replace("v1", "v2")),
+            entry: |_, (key, value)| (key.iter().map(|byte| byte ^ 3).collect(), value),
+        }];
+        if stored.definition != plan.definition {
+            return Fate::Replaced;
+        }
+        let both = stored.layout.as_ref().zip(plan.layout.as_ref());
+        let found = both.and_then(|(old, new)| Conversion::find(STEPS, old, &new.text));
+        found.map_or(Fate::Stops, Fate::Converted)
+    }
+
     async fn plan(&self, _: &Deployment) -> Result<Plan, Error> {
         Err(Error::new(ErrorKind::Invalid, "a counter has state"))
     }
@@ -214,6 +231,7 @@ impl Kind for Counters {
     async fn work(&self, deployment: &Deployment) -> Result<Work, Error> {
         let (step, policy): (u32, _) = serde_json::from_value(deployment.spec.clone()).unwrap();
         let configs = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
+        let layout = self.layout.load(Ordering::SeqCst);
         let operators = self.operators.clone();
         let idle = self.idle.clone();
         let decoding = self.decoding.clone();
@@ -245,6 +263,11 @@ impl Kind for Counters {
             fingerprint: format!("{step} {:?}", self.version),
             names: millstream_task::ColumnNames::default(),
             definition: step.to_string(),
+            layout: (layout > 0).then(|| StateLayout {
+                text: format!("table 2: counter v{layout}\n"),
+                id: (step * 100 + layout).into(),
+                id_with_failed_rows: 0,
+            }),
             operator: Box::new(move || {
                 operators.fetch_add(1, Ordering::SeqCst);
                 Ok(Box::new(Counter {
@@ -492,6 +515,38 @@ async fn only_a_reset_a_new_definition_or_a_delete_discards_the_state() {
             .iter()
             .all(|topic| !topic.name.starts_with("__"))
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_gets_a_layout_and_is_converted_or_kept() {
+    let (node, host, kind) = start().await;
+    let restart = async |layout| {
+        kind.layout.store(layout, Ordering::SeqCst);
+        host.restart(&key()).await.unwrap();
+    };
+    node.produce("in", 0, &["a", "a", "a", "b"]).await;
+    expect(&node, json!({"a": 3, "b": 1})).await;
+    restart(1).await;
+    node.produce("in", 0, &["b"]).await;
+    expect(&node, json!({"a": 3, "b": 2})).await;
+    node.topics.delete_before("in", 0, Offset(5));
+
+    // The fingerprint no longer counts.
+    kind.version.store(1, Ordering::SeqCst);
+    restart(1).await;
+    node.produce("in", 0, &["a", "a"]).await;
+    expect(&node, json!({"a": 5, "b": 2})).await;
+
+    restart(3).await;
+    fails_with(&host, "Its state and its results are kept").await;
+    let status = host.cluster_status_of(&key()).await.unwrap();
+    assert!(status.stopped_at.is_some());
+
+    for (counts, layout) in [(json!({"a": 3, "b": 6}), 2), (json!({"a": 4, "b": 7}), 2)] {
+        restart(layout).await;
+        node.produce("in", 0, &["a", "b"]).await;
+        expect(&node, counts).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -95,6 +95,7 @@ impl Kind for NativeFunctions {
             follows_clock: false,
             fingerprint: "counter".to_owned(),
             definition: "counter".to_owned(),
+            layout: None,
             names: ColumnNames::default(),
             operator: Box::new(|| Ok(Box::new(Counter::default()))),
         };

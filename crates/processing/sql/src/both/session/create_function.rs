@@ -7,6 +7,7 @@ use crate::both::user_function::{Code, Returns, is_plain_name};
 use crate::{Error, SqlFunction};
 use datafusion::sql::sqlparser::tokenizer::{Token, Word};
 use millstream_sql_dialect::{unsupported, written_field};
+use millstream_upgrade::Meaning;
 use std::collections::BTreeSet;
 
 /// Maximum number of tokens of a type, which limits its depth.
@@ -129,15 +130,21 @@ fn code(words: &mut Words<'_>) -> Result<Code, Error> {
     words.end()?;
     let is_strict = strict.unwrap_or(false);
     match language.as_deref().or_else(|| has_return.then_some("sql")) {
-        Some("sql") => Ok(Code::Sql(Body { text, is_strict })),
+        Some("sql") => Ok(Code::Sql(Body {
+            text,
+            is_strict,
+            meaning: Meaning::CURRENT,
+        })),
         _ if has_return => Err(words.expected("LANGUAGE sql for a body with RETURN")),
         Some("plpgsql") => Err(unsupported(
             "PL/pgSQL",
             "write the body as one expression with LANGUAGE sql, or with LANGUAGE javascript",
         )),
-        Some(language) if JAVASCRIPT.contains(&language) => {
-            Ok(Code::Javascript(Body { text, is_strict }))
-        }
+        Some(language) if JAVASCRIPT.contains(&language) => Ok(Code::Javascript(Body {
+            text,
+            is_strict,
+            meaning: Meaning::FIRST,
+        })),
         None if strict.is_none() && !text.contains(char::is_whitespace) => Ok(Code::Function(text)),
         other => {
             let found = other.unwrap_or("missing");

@@ -11,6 +11,7 @@ use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
 use datafusion::datasource::ViewTable;
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::TableType;
+use millstream_upgrade::Meaning;
 use std::fmt;
 use std::sync::Arc;
 
@@ -18,8 +19,12 @@ use std::sync::Arc;
 pub trait SavedViews: Send + Sync + 'static {
     fn names(&self) -> Vec<String>;
 
-    /// Returns the query of a view.
-    fn query(&self, name: &str) -> Option<String>;
+    /// Returns the query of a view, and its version of meaning.
+    fn get(&self, name: &str) -> Option<(String, Meaning)>;
+
+    fn query(&self, name: &str) -> Option<String> {
+        Some(self.get(name)?.0)
+    }
 }
 
 /// The catalog with the views in the schema `public`.
@@ -91,11 +96,11 @@ impl SchemaProvider for PublicSchema {
             return Ok(Some(topic));
         }
         let planner = &self.views.0;
-        let stored = planner.session.views.query(name);
-        let Some(query) = stored.filter(|_| planner.context.log.reveals(name)) else {
+        let stored = planner.session.views.get(name);
+        let Some((query, meaning)) = stored.filter(|_| planner.context.log.reveals(name)) else {
             return Ok(None);
         };
-        match planner.view(name, &query).await {
+        match planner.view(name, &query, meaning).await {
             Ok(plan) => Ok(Some(Arc::new(ViewTable::new(plan, Some(query))))),
             // One broken view must not fail the list of all columns.
             Err(_) if planner.is_planned() => Ok(None),

@@ -13,9 +13,10 @@ use async_trait::async_trait;
 use millstream_schema::Encoder;
 use millstream_task::object::Footprint;
 use millstream_task::{
-    Check, Deployment, DeploymentKind, DeploymentSpec, Error as TaskError, Kind, Operator, Plan,
-    Work,
+    Check, Deployment, DeploymentKind, DeploymentSpec, Error as TaskError, Fate, Kind, Operator,
+    Plan, StatefulPlan, StoredState, Work,
 };
+use millstream_upgrade::state::{self, Conversion, Statement};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,6 +98,15 @@ impl Kind for StreamKind {
         }?)
     }
 
+    fn fate(&self, deployment: &Deployment, plan: &StatefulPlan, stored: &StoredState) -> Fate {
+        let earlier = deployment.history.iter().map(|(_, spec)| spec);
+        match state::statement_of(&stored.definition, &deployment.spec, earlier) {
+            Statement::Current => conversion(plan, stored).map_or(Fate::Stops, Fate::Converted),
+            Statement::Replaced => Fate::Replaced,
+            Statement::Unknown => Fate::Stops,
+        }
+    }
+
     async fn verify(&self, deployment: &Deployment, check: &Check) -> Result<(), TaskError> {
         Box::pin(crate::node::view::verify::run(&self.0, deployment, check)).await
     }
@@ -171,4 +181,13 @@ impl Kind for StreamKind {
             }),
         })
     }
+}
+
+/// Returns the steps that give a state the layout of a plan. None of them converts failed rows.
+fn conversion(plan: &StatefulPlan, stored: &StoredState) -> Option<Conversion> {
+    let layout = &plan.layout.as_ref()?.text;
+    let of_0_4 = (stored.fingerprint == plan.fingerprint).then(|| state::layout_in_0_4(layout));
+    let old = stored.layout.clone().or(of_0_4);
+    let old = old.filter(|old| stored.failed_rows == 0 && old != layout)?;
+    Conversion::find(state::STEPS, &old, layout)
 }

@@ -91,7 +91,7 @@ pub struct StreamSpec {
     /// Columns of a stream's schema that only some records have, each with whether new ones do.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub partial_columns: BTreeMap<String, bool>,
-    /// Time zone when the statement ran.
+    /// Time zone and version of meaning when the statement ran.
     #[serde(default)]
     pub semantics: Semantics,
 }
@@ -188,8 +188,14 @@ impl StreamSpec {
     /// # Errors
     /// The value is not a valid spec.
     pub fn from_value(value: &serde_json::Value) -> Result<Self, Error> {
-        serde_json::from_value(value.clone()).map_err(|error| Error::Invalid {
-            reason: format!("invalid stream spec: {error}"),
-        })
+        let invalid = |cause: String| Error::Invalid {
+            reason: format!("invalid stream spec: {cause}"),
+        };
+        let spec = Self::from_stored(value).map_err(invalid)?;
+        // A query without state deletes that of its predecessor.
+        if spec.state.is_none() && !spec.inputs.is_empty() {
+            return Err(invalid("missing field `state`".to_owned()));
+        }
+        Ok(spec)
     }
 }

@@ -5,6 +5,7 @@
 
 use crate::worker::user_function::values::{Types, is_json};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields};
+use millstream_upgrade::Meaning;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -16,6 +17,9 @@ pub(crate) struct Body {
     pub(crate) text: String,
     /// Set if the result is NULL, without a call, when any argument is NULL.
     pub(crate) is_strict: bool,
+    /// Version of meaning of a text in SQL.
+    #[serde(default, skip_serializing_if = "Meaning::is_first")]
+    pub(crate) meaning: Meaning,
 }
 
 impl Body {

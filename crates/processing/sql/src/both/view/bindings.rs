@@ -12,6 +12,7 @@ use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
 use futures::future::BoxFuture;
 use millstream_sql_dialect::{name_columns, parse_continuous_query, resolve_names};
+use millstream_upgrade::Meaning;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +37,8 @@ pub(crate) struct Bindings {
     pub(crate) saved: Option<(Arc<dyn SavedViews>, Arc<dyn Access>)>,
     /// Queries of plain views: those of a stored query, or those that the statement has named.
     pub(crate) queries: Mutex<BTreeMap<String, String>>,
+    /// Versions of meaning of those `queries` that have another one than the statement.
+    pub(crate) meanings: Mutex<BTreeMap<String, Meaning>>,
     /// Schema ids of a stored query, by subject.
     pub(crate) schema_ids: BTreeMap<String, Option<i32>>,
     /// Planned plain views. They refer to the context, so the planner must clear them.
@@ -64,6 +67,13 @@ pub(crate) fn plan_views<'a>(
             }
             let mut inner = parse_continuous_query(&query)?;
             plan_views(state, &inner, context, depth + 1).await?;
+            let meaning = context.bindings.meanings.lock().get(name).copied();
+            let semantics = context
+                .semantics
+                .with(meaning.unwrap_or(context.semantics.meaning));
+            let mut own = Box::new(state.clone());
+            semantics.configure(&mut own);
+            let state = own.as_ref();
             name_columns(state, &mut inner).await?;
             if context.materialized.spec(name).is_some() {
                 resolve_names(state, &mut inner).await?;
@@ -83,7 +93,12 @@ fn bind(context: &Context, name: &str) -> Option<String> {
     if !queries.contains_key(name) {
         let (views, access) = context.bindings.saved.as_ref()?;
         let is_visible = || access.may(Right::Describe, name) && context.log.topic(name).is_none();
-        queries.insert(name.to_owned(), views.query(name).filter(|_| is_visible())?);
+        let (query, meaning) = views.get(name).filter(|_| is_visible())?;
+        queries.insert(name.to_owned(), query);
+        if meaning != context.semantics.meaning {
+            let mut meanings = context.bindings.meanings.lock();
+            meanings.insert(name.to_owned(), meaning);
+        }
     }
     queries.get(name).cloned()
 }

@@ -5,7 +5,7 @@ use super::stored::{MaterializedViews, StoredView};
 use crate::both::query::Context;
 use crate::{Error, StreamSpec};
 use millstream_task::{Bounds, Deployment, DeploymentState, Host, State, TopicView};
-use millstream_types::{ErrorKind, TopicPartition};
+use millstream_types::{ErrorKind, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -63,6 +63,8 @@ enum Staleness {
     Recomputing,
     Reprocessed,
     FailedReplacement,
+    /// This version cannot continue its state, which was last committed at this time.
+    Stopped(TimestampMs),
     /// The plain view with this name has changed since the statement copied its query.
     OldCopy(String),
     /// The lasting warnings of its task.
@@ -219,7 +221,9 @@ impl Context {
         {
             return Err(Failure::Partial);
         }
+        let stopped_at = status.stopped_at.filter(|_| status.state == State::Failed);
         match status.state {
+            State::Failed if stopped_at.is_some() && !is_old => {}
             _ if is_old && spec.is_renamed() => return Err(Failure::OldNames),
             State::Failed if spec.is_renamed() => return Err(Failure::Task),
             _ if is_old => return Ok(Some(Staleness::Recomputing)),
@@ -236,6 +240,7 @@ impl Context {
                 Err(Failure::OldNames)
             }
             _ if missing.failed > 0 => Err(Failure::Rows(missing.failed)),
+            State::Failed => Ok(stopped_at.map(Staleness::Stopped)),
             _ if status.recomputing || stored.pending.is_some() => Ok(Some(Staleness::Recomputing)),
             _ if stored.replay.is_some() => Ok(Some(Staleness::Reprocessed)),
             State::Retrying => Ok(Some(Staleness::Retrying)),
@@ -317,6 +322,10 @@ impl Staleness {
                 "has failed while it was computed again, and its old rows no longer change; \
                  system.materialized_views has the error. Correct it or go back to an earlier statement with OR REPLACE".to_owned()
             }
+            Self::Stopped(at) => format!(
+                "has stopped with its rows of {}: this version of Millstream can't continue its state; `millstream stream reset {view} --to earliest` computes it again",
+                chrono::DateTime::from_timestamp_millis(at.0).unwrap_or_default().format("%F %T UTC")
+            ),
             Self::OldCopy(plain) => format!(
                 "uses an earlier query of the view {plain:?}; repeat the statement of {view:?} with OR REPLACE"
             ),

@@ -4,9 +4,9 @@
 use super::encoding::COPY;
 use super::options::RecordFormat;
 use super::rename::is_equal_without_names;
-use super::spec::{StateSpec, ViewSpec, definition};
+use super::spec::{StateSpec, ViewSpec};
 use crate::node::view::ownership::ViewCreation;
-use crate::{Engine, Error, StreamSpec};
+use crate::{Engine, Error, SqlFunction, StreamSpec};
 use millstream_schema::keyword;
 use millstream_task::{Backfill, DeploymentStatus, Host, State, Topics};
 use serde_json::Value;
@@ -20,24 +20,20 @@ impl Engine {
         old: Option<StreamSpec>,
     ) -> StreamSpec {
         if let Some(old) = old
-            && let Some((shared, renames)) = self.shared_definition(&spec, &old).await
+            && let Some(renames) = self.shares_state(&spec, &old).await
         {
             if let Some(view) = &mut spec.view {
                 view.is_renamed = renames || old.is_renamed();
             }
             if let Some(state) = &mut spec.state {
-                state.continues = Some(shared);
+                state.origin = old.origin().cloned();
             }
         }
         spec
     }
 
-    /// Also returns whether `spec` renames columns.
-    async fn shared_definition(
-        &self,
-        spec: &StreamSpec,
-        old: &StreamSpec,
-    ) -> Option<(Value, bool)> {
+    /// Returns `None` unless both have the same state, and otherwise whether `spec` renames columns.
+    async fn shares_state(&self, spec: &StreamSpec, old: &StreamSpec) -> Option<bool> {
         let state = spec.state.as_ref()?;
         let old_state = old.state.as_ref()?;
         let program = self.stored_program(spec, state, false).await.ok()?;
@@ -45,7 +41,8 @@ impl Engine {
         // With a newer schema the same text has another plan, because columns have moved.
         let has_same_text = spec.query == old.query
             && spec.semantics == old.semantics
-            && state.plain_views == old_state.plain_views;
+            && state.plain_views == old_state.plain_views
+            && state.view_meanings == old_state.view_meanings;
         let has_same_plan = has_same_text || program.plan == old_program.plan;
         let key = |spec: &StreamSpec| spec.view.as_ref()?.key_schema.clone();
         let renames = !has_same_plan
@@ -55,8 +52,9 @@ impl Engine {
         let is_same = (has_same_plan || renames)
             && spec.history == old.history
             && program.fingerprint() == old_program.fingerprint()
+            && program.layout().text == old_program.layout().text
             && without_queries(spec, state) == without_queries(old, old_state);
-        is_same.then(|| (definition(old, old_state), renames))
+        is_same.then_some(renames)
     }
 }
 
@@ -108,12 +106,7 @@ impl StreamSpec {
     /// Returns whether this query continues with the state of `old`.
     #[must_use]
     pub fn keeps_state_of(&self, old: &Self) -> bool {
-        let of = |spec: &Self| spec.state.as_ref().map(|state| definition(spec, state));
-        // With other schemas, only `keep_state` can tell that the state has the same layout.
-        let mut states = self.state.iter().zip(&old.state);
-        let has_same_layout =
-            states.all(|(new, old)| new.continues.is_some() || new.schema_ids == old.schema_ids);
-        of(self) == of(old) && (has_same_layout || old.late_topic.is_none())
+        self.origin().is_some() && self.origin() == old.origin()
     }
 
     /// Returns a warning if this stream discards the rows that the stream `old` has kept.
@@ -309,7 +302,7 @@ impl StreamSpec {
         let identity = |spec: &Self| {
             let state = spec.state.as_ref()?;
             Some((
-                definition(spec, state),
+                state.origin.clone(),
                 state.schema_ids.clone(),
                 spec.names_id(),
             ))
@@ -335,8 +328,7 @@ pub(crate) fn compare(old: &StreamSpec, new: &StreamSpec) -> ViewCreation {
     if !has_same_placement(old, new) {
         return ViewCreation::Recreate;
     }
-    let continued = new.state.as_ref().and_then(|state| state.continues.clone());
-    if continued == old.state.as_ref().map(|state| definition(old, state)) {
+    if new.keeps_state_of(old) {
         return ViewCreation::Continue;
     }
     let before = keyword::view_types(&old.schema);
@@ -388,22 +380,27 @@ fn has_compatible_keys(old: &ViewSpec, new: &ViewSpec) -> bool {
 }
 
 /// Returns the parts of a definition that a plan does not show.
-fn without_queries(spec: &StreamSpec, state: &StateSpec) -> Value {
-    // A view is computed again with another lateness. A stream goes on from its stored watermark,
-    // which never goes back.
-    let mut options = state.options.clone();
-    options.lateness_ms = options.lateness_ms.filter(|_| spec.view.is_some());
-    definition(
-        &StreamSpec {
-            query: String::new(),
-            semantics: Default::default(),
-            ..spec.clone()
-        },
-        &StateSpec {
-            plain_views: Default::default(),
-            continues: None,
-            options,
-            ..state.clone()
-        },
-    )
+fn without_queries<'a>(spec: &'a StreamSpec, state: &'a StateSpec) -> WithoutQueries<'a> {
+    let options = &state.options;
+    let is_view = spec.view.is_some();
+    WithoutQueries {
+        lateness_ms: options.lateness_ms.filter(|_| is_view),
+        retention_ms: options.retention_ms,
+        emits_final: options.emits_final,
+        key: &options.key,
+        functions: &spec.functions,
+        processes_repeats: is_view && spec.processes_repeats(),
+    }
+}
+
+#[derive(PartialEq)]
+struct WithoutQueries<'a> {
+    /// A view is computed again with another lateness. A stream goes on from its stored watermark,
+    /// which never goes back.
+    lateness_ms: Option<i64>,
+    retention_ms: Option<i64>,
+    emits_final: bool,
+    key: &'a [String],
+    functions: &'a [SqlFunction],
+    processes_repeats: bool,
 }

@@ -7,7 +7,8 @@ use crate::StreamSpec;
 use millstream_dataflow::ColumnTimes;
 use millstream_schema::{Registered, SchemaLookup, SchemaType, key_subject, value_subject};
 use millstream_task::StatefulOutput;
-use millstream_types::{Offset, TopicId};
+use millstream_types::{Offset, TimestampMs, TopicId};
+use millstream_upgrade::Meaning;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +23,9 @@ pub struct StateSpec {
     /// Queries of the plain views that it reads, as they were when the statement ran.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) plain_views: BTreeMap<String, String>,
+    /// Versions of meaning of those `plain_views` that have another one than the statement.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) view_meanings: BTreeMap<String, Meaning>,
     /// Those of `plain_views` that are materialized views.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) inlined: Vec<String>,
@@ -43,9 +47,10 @@ pub struct StateSpec {
     /// Those of `input_times` whose writer's watermark this query takes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) followed: Vec<String>,
-    /// Definition of an earlier statement with the same plan, whose state this one continues.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) continues: Option<serde_json::Value>,
+    /// Identifies the statement at which the state began; see [`millstream_upgrade::spec::origin`].
+    /// A statement that starts without state has none until it is stored.
+    #[serde(rename = "continues", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) origin: Option<serde_json::Value>,
 }
 
 /// Properties of the topic of a materialized view.
@@ -94,6 +99,18 @@ impl StreamSpec {
             "materialized view"
         } else {
             "stream"
+        }
+    }
+
+    pub(crate) fn origin(&self) -> Option<&serde_json::Value> {
+        self.state.as_ref()?.origin.as_ref()
+    }
+
+    /// Records the user's request for a new state, unless this statement continues that of `old`.
+    pub fn number_state(&mut self, old: Option<&Self>, now: TimestampMs) {
+        let last = old.and_then(|old| old.origin()?.as_i64()).unwrap_or(0);
+        if let Some(state) = &mut self.state {
+            state.origin.get_or_insert(now.0.max(last + 1).into());
         }
     }
 
@@ -224,28 +241,5 @@ impl SchemaLookup for PinnedSchemas {
 
     fn by_version(&self, subject: &str, version: i32) -> Option<Registered> {
         self.registry.by_version(subject, version)
-    }
-}
-
-/// Returns the parts of a spec that determine its results.
-pub(crate) fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::Value {
-    if let Some(earlier) = &stored.continues {
-        return earlier.clone();
-    }
-    let options = &stored.options;
-    let parts = serde_json::json!([
-        spec.query,
-        options.lateness_ms,
-        options.retention_ms,
-        options.emits_final,
-        options.key,
-        stored.plain_views,
-        spec.semantics,
-        spec.functions
-    ]);
-    if spec.view.is_some() && spec.processes_repeats() {
-        serde_json::json!([parts, spec.repeats])
-    } else {
-        parts
     }
 }

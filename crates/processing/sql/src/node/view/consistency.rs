@@ -70,7 +70,7 @@ impl Lineage {
             return Ok(false);
         }
         // The state of the view that it continues has all records.
-        let continues = (inlined.state.as_ref()).is_some_and(|state| state.continues.is_some());
+        let continues = inlined.origin().is_some();
         for input in inlined.inputs().iter().filter(|_| !continues) {
             if inlined.lost_records(input, topics, None).await?.is_some() {
                 return Ok(false);

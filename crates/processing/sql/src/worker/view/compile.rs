@@ -7,7 +7,7 @@ use crate::both::stream::header::Header;
 use crate::both::topic::latest::LatestTable;
 use crate::both::topic::table::TopicTable;
 use crate::both::view::encoding::{key_rows, schema_text};
-use crate::both::view::spec::{PinnedSchemas, StateSpec, ViewSpec, definition};
+use crate::both::view::spec::{PinnedSchemas, StateSpec, ViewSpec};
 use crate::both::view::table::ViewTable;
 use crate::worker::stream::compile::{Target, logical, typed_columns};
 use crate::{Engine, Error, StreamSpec};
@@ -19,7 +19,8 @@ use datafusion::logical_expr::LogicalPlan;
 use millstream_dataflow::{self as dataflow, Changes, ColumnTimes, Emit, Key, Options, Program};
 use millstream_schema::{key_subject, keyword, value_subject};
 use millstream_sql_dialect::{as_of_versions, check_distinct, unsupported};
-use millstream_task::{StatefulInput, StatefulMode, StatefulOutput, StatefulPlan};
+use millstream_task::{StateLayout, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan};
+use millstream_upgrade::state::digest;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -149,6 +150,7 @@ pub(crate) fn spec(
             .flat_map(|source| schema_ids(&source.topic, context))
             .collect(),
         plain_views,
+        view_meanings: context.bindings.meanings.lock().clone(),
         inlined,
         record_inputs: records.map(|source| source.topic.clone()).collect(),
         table_inputs: tables.map(|source| source.topic.clone()).collect(),
@@ -156,7 +158,7 @@ pub(crate) fn spec(
         times,
         input_times,
         followed: followed.map(|source| source.topic.clone()).collect(),
-        continues: None,
+        origin: None,
     });
     for source in &program.sources {
         spec.add_read_columns(&source.topic, &source.layout, &source.projection);
@@ -337,7 +339,9 @@ impl Engine {
             configs: BTreeMap::from([("cleanup.policy".to_owned(), "delete".to_owned())]),
         });
         let options = &stored.options;
-        let definition = definition(spec, stored);
+        let origin = &stored.origin;
+        let layout = program.layout();
+        let id = |text: &str| digest(&serde_json::json!([origin, text]).to_string());
         let owned = spec.clone();
         let schemas = self.schemas();
         Ok(StatefulPlan {
@@ -355,8 +359,13 @@ impl Engine {
             commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
             idle_timeout: Duration::from_millis(options.idle_timeout_ms.unsigned_abs()),
             follows_clock: options.follows_clock,
-            fingerprint: serde_json::json!([definition, program.fingerprint()]).to_string(),
-            definition: serde_json::json!([definition, stored.schema_ids]).to_string(),
+            fingerprint: serde_json::json!([origin, program.fingerprint()]).to_string(),
+            definition: serde_json::json!([origin, stored.schema_ids]).to_string(),
+            layout: Some(StateLayout {
+                id: id(&layout.text),
+                id_with_failed_rows: id(&[layout.text.as_str(), &layout.nodes].concat()),
+                text: layout.text,
+            }),
             names: spec.column_names(&program),
             operator: Box::new(move || {
                 Ok(Box::new(DataflowOperator::new(

@@ -1,0 +1,217 @@
+//! Compares a stored state with the plan that would continue it.
+//!
+//! The identity of a state is the layout in its last checkpoint, or without one the fingerprint in its
+//! header. A state with another identity is never restored. Its kind decides its [`Fate`], and only a
+//! user's statement can have it deleted.
+
+use super::changelog::{
+    self, CHECKPOINT, CHECKPOINT_SEARCH_OFFSETS, Changes, Checkpoint, ENTRY, HEADER, Header,
+    LAYOUT, RangeReader, SEARCH_OFFSETS,
+};
+use super::store::Restore;
+use super::{StatefulPlan, halt};
+use crate::Error;
+use crate::context::Halt;
+use millstream_record::Columns;
+use millstream_types::ErrorKind;
+use millstream_upgrade::LEVEL_OF_LAYOUTS;
+use millstream_upgrade::state::{Conversion, Entry, layout_in_0_4};
+use serde::{Deserialize, Serialize};
+
+/// The tables of a state, with their operators, keys and values.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct StateLayout {
+    pub text: String,
+    /// Hash of the text and of the statement at which the state began.
+    pub id: u64,
+    /// Also covers the operators without state, because a failed row is stored under its operator.
+    pub id_with_failed_rows: u64,
+}
+
+/// The records of a changelog that identify its state.
+#[derive(Debug, Clone, Default)]
+pub struct StoredState {
+    pub fingerprint: String,
+    pub definition: String,
+    /// `None` if no checkpoint has named a layout.
+    pub layout_id: Option<u64>,
+    pub layout: Option<String>,
+    pub failed_rows: u64,
+}
+
+/// The end of a state that does not fit its plan.
+pub enum Fate {
+    /// A user's statement has asked for a new state, so the old one is deleted.
+    Replaced,
+    Converted(Conversion),
+    /// The deployment fails, and keeps its state and its results.
+    Stops,
+}
+
+impl StateLayout {
+    /// Returns the number that a checkpoint stores.
+    #[must_use]
+    pub const fn id(&self, failed_rows: u64) -> u64 {
+        if failed_rows > 0 {
+            self.id_with_failed_rows
+        } else {
+            self.id
+        }
+    }
+}
+
+impl StoredState {
+    /// Takes over the identifying records among the next committed ones of a changelog.
+    ///
+    /// # Errors
+    /// A header or checkpoint does not parse.
+    pub fn read(&mut self, records: &Columns) -> Result<(), Error> {
+        if let Some(header) = changelog::find::<Header>(records, HEADER)? {
+            self.fingerprint = header.fingerprint;
+            self.definition = header.definition;
+        }
+        if let Some(last) = changelog::find::<Checkpoint>(records, CHECKPOINT)? {
+            self.set_checkpoint(&last);
+        }
+        let at = (0..records.len()).rfind(|at| records.keys.get(*at) == Some(LAYOUT));
+        if let Some(text) = at.and_then(|at| records.values.get(at)) {
+            self.layout = Some(String::from_utf8_lossy(text).into_owned());
+        }
+        Ok(())
+    }
+
+    /// Returns whether the plan can continue this state as it is.
+    #[must_use]
+    pub fn fits(&self, plan: &StatefulPlan) -> bool {
+        let layout = plan.layout.as_ref();
+        match self.layout_id {
+            Some(id) => layout.is_some_and(|layout| layout.id(self.failed_rows) == id),
+            None => {
+                self.fingerprint == plan.fingerprint
+                    && layout.is_none_or(|layout| layout_in_0_4(&layout.text) == layout.text)
+            }
+        }
+    }
+
+    fn set_checkpoint(&mut self, last: &Checkpoint) {
+        self.layout_id = last.layout;
+        self.failed_rows = last.failed_rows;
+    }
+}
+
+/// Returns true if the state in the range of `reader`, whose checkpoint is `last`, fits the plan.
+/// Returns false after it has deleted or converted the state.
+pub(super) async fn reconcile(
+    restore: &Restore<'_>,
+    reader: &RangeReader,
+    last: Option<&Checkpoint>,
+) -> Result<bool, Halt> {
+    let Restore { runner, plan, .. } = restore;
+    let Some(last) = last else { return Ok(true) };
+    let topics = runner.context.topics.as_ref();
+    let mut stored = StoredState::default();
+    stored.set_checkpoint(last);
+    if last.layout.is_some() && stored.fits(plan) {
+        return Ok(true);
+    }
+    let mut start = again(reader);
+    while stored.fingerprint.is_empty()
+        && let Some(records) = start.read(&runner.context).await.map_err(halt)?
+    {
+        stored.read(&records)?;
+    }
+    stored.set_checkpoint(last);
+    if stored.fits(plan) {
+        return Ok(true);
+    }
+    let search = |key, offsets| changelog::search(topics, restore.shard, key, offsets);
+    if last.layout.is_some() {
+        let text = search(LAYOUT, SEARCH_OFFSETS).await.map_err(halt)?;
+        stored.layout = text.map(|(_, text)| String::from_utf8_lossy(&text).into_owned());
+    }
+    let name = &restore.job.key.name;
+    match (
+        runner.kind.fate(&runner.deployment, plan, &stored),
+        &plan.layout,
+    ) {
+        (Fate::Replaced, _) => {
+            tracing::info!(name, "the state of a replaced statement is deleted");
+            let deleted = changelog::delete(topics, &restore.job.key).await;
+            deleted.map_err(halt)?;
+        }
+        (Fate::Converted(_), _) if runner.host.feature_level() < LEVEL_OF_LAYOUTS => {
+            let message = "the state is converted when all nodes are upgraded";
+            return Err(Halt::Aborted(Error::new(ErrorKind::Unavailable, message)));
+        }
+        (Fate::Converted(conversion), Some(layout)) => {
+            tracing::info!(name, "the state is converted to the layout of this version");
+            convert(restore, reader, (last, layout), &conversion).await?;
+        }
+        (Fate::Stops | Fate::Converted(_), _) => {
+            let found = search(CHECKPOINT, CHECKPOINT_SEARCH_OFFSETS).await;
+            let time = found.map_err(halt)?.map(|(time, _)| time);
+            restore.board.update(|head| head.stopped_at = time);
+            let kind = restore.job.key.kind.as_str();
+            let message = format!(
+                "the state of {name:?} belongs to another plan, because a schema or the version of Millstream has changed. \
+                 Its state and its results are kept; `millstream {kind} reset {name} --to earliest` computes them again"
+            );
+            return Err(Error::new(ErrorKind::Invalid, message).into());
+        }
+    }
+    Ok(false)
+}
+
+/// Replaces all entries in one transaction. It deletes them first, because the new key of one entry
+/// can be the old key of another.
+async fn convert(
+    restore: &Restore<'_>,
+    reader: &RangeReader,
+    (last, layout): (&Checkpoint, &StateLayout),
+    conversion: &Conversion,
+) -> Result<(), Halt> {
+    rewrite(restore, again(reader), |(key, _)| (key, None)).await?;
+    rewrite(restore, again(reader), |entry| conversion.entry(entry)).await?;
+    let next = Checkpoint {
+        id: restore.job.context.runtime.random.next_u64(),
+        layout: Some(layout.id(last.failed_rows)),
+        ..last.clone()
+    };
+    let mut changes = Changes::new(restore.job.context.runtime.clock.now());
+    changes.push(LAYOUT, &[], Some(layout.text.as_bytes()));
+    changes.push_json(CHECKPOINT, &next.short())?;
+    append(restore, reader, changes).await?;
+    restore.transaction.commit_offsets(&[]).await.map_err(halt)
+}
+
+async fn rewrite(
+    restore: &Restore<'_>,
+    mut reader: RangeReader,
+    change: impl Fn(Entry) -> Entry,
+) -> Result<(), Halt> {
+    let context = &restore.job.context;
+    while let Some(records) = reader.read(context).await.map_err(halt)? {
+        let mut changes = Changes::new(context.runtime.clock.now());
+        for (key, value) in records.keys.iter().zip(records.values.iter()) {
+            if let Some(key) = key.and_then(|key| key.strip_prefix(ENTRY)) {
+                let (key, value) = change((key.to_vec(), value.map(<[u8]>::to_vec)));
+                changes.push(ENTRY, &key, value.as_deref());
+            }
+        }
+        append(restore, &reader, changes).await?;
+    }
+    Ok(())
+}
+
+async fn append(restore: &Restore<'_>, to: &RangeReader, changes: Changes) -> Result<(), Halt> {
+    for batch in &changes.batches {
+        let appended = restore.transaction.append(to.input.partition, batch).await;
+        appended.map_err(halt)?;
+    }
+    Ok(())
+}
+
+fn again(reader: &RangeReader) -> RangeReader {
+    let input = &reader.input;
+    RangeReader::new(input.topic.clone(), input.partition, reader.range.clone())
+}
