@@ -28,6 +28,9 @@ jobs:
         shard: [1, 2, 3, 4, 5, 6]
     steps:
       - uses: actions/checkout@v4
+        with:
+          # `all-upgrade` builds an earlier release from the history.
+          fetch-depth: 0
       - uses: ./.github/actions/set-up
       - run: cargo xtask test --install --all --skip all-fuzz all-mutants --shard ${{ matrix.shard }}/${{ strategy.job-total }}
 

@@ -27,6 +27,7 @@ mod mutants;
 mod platforms;
 mod prerequisites;
 mod programs;
+mod releases;
 mod shapes;
 mod slt;
 mod supervisor;

@@ -8,12 +8,13 @@ pub use selection::Selection;
 pub use sets::{Programs, Set, Test};
 
 use crate::command::{passes, plain, target_folder};
-use crate::{clients, times};
+use crate::{clients, releases, times};
 use std::path::Path;
 
 /// A check: its name, and its command line as a shell would get it, with environment variables in
 /// front. Words are separated by spaces; there are no quotes. The names in [`SERVERS`] and
-/// [`JAVA_PROGRAMS`] stand for their folders, and `{commit}` for a number from the commit's hash.
+/// [`JAVA_PROGRAMS`] stand for their folders, those in [`RELEASES`] for their binaries, and
+/// `{commit}` for a number from the commit's hash.
 struct Check(&'static str, &'static str);
 
 /// Servers and tools from conda-forge, which are installed for the checks that name them, as in
@@ -55,6 +56,9 @@ const PYTHON_ENVIRONMENTS: [(&str, &str); 4] = [
     ("sql-apps", "python/postgres/apps"),
     ("sql-tools", "python/postgres"),
 ];
+
+/// Earlier releases, with the commits from which their binaries are built.
+const RELEASES: [(&str, &str); 1] = [("release-0.4", "af4c5f8bc")];
 
 /// The checks of `cargo xtask lint`, with the fastest first.
 const LINTS: &[Check] = &[
@@ -479,6 +483,15 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e cluster::rolling_restart:: -- --include-ignored",
     ),
     Check(
+        "all-upgrade",
+        "MILLSTREAM_TEST_OLD_BINARY={release-0.4} \
+         cargo test --workspace --test e2e upgrade::rolling:: -- --ignored",
+    ),
+    Check(
+        "all-upgrade-kills",
+        "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e -- upgrade::kills:: continues_after_kills",
+    ),
+    Check(
         "all-planner",
         "MILLSTREAM_SEEDS=10000 cargo test --package=millstream-metadata --lib \
          --config=profile.dev.package.millstream-metadata.opt-level=2 planner:: -- --include-ignored --nocapture",
@@ -614,6 +627,13 @@ impl Check {
             for word in words.iter_mut().filter(|word| word.contains(&placeholder)) {
                 let folder = clients::install_python(root, name, source)?;
                 *word = word.replace(&placeholder, &folder.to_string_lossy());
+            }
+        }
+        for (name, commit) in RELEASES {
+            let placeholder = format!("{{{name}}}");
+            for word in words.iter_mut().filter(|word| word.contains(&placeholder)) {
+                let binary = releases::binary(root, commit)?;
+                *word = word.replace(&placeholder, &binary.to_string_lossy());
             }
         }
         for word in words.iter_mut().filter(|word| word.contains("{spark}")) {

@@ -2,7 +2,9 @@
 //! continue their work, and a release with other formats must refuse them. The script `upgrade.py`
 //! makes and checks their content.
 
+mod kills;
 mod rich;
+mod rolling;
 
 use crate::bad_input::harness::assert_contains;
 use millstream_e2e::{Node, binary, run_program, run_script};
@@ -52,12 +54,16 @@ const SETTINGS: [&str; 12] = [
 fn start_node(prepare: impl FnOnce(&Path)) -> Node {
     let runner = |folder: &Path| {
         prepare(folder);
-        let folder = folder.to_str().unwrap();
-        let words = ["unshare", "--map-root-user", "--mount", "sh", "-c"];
-        let words = words.into_iter().chain([MOUNT, folder]);
-        words.map(str::to_owned).collect()
+        mounting_runner(folder)
     };
     Node::start_with_runner(runner, &SETTINGS)
+}
+
+fn mounting_runner(folder: &Path) -> Vec<String> {
+    let folder = folder.to_str().unwrap();
+    let words = ["unshare", "--map-root-user", "--mount", "sh", "-c"];
+    let words = words.into_iter().chain([MOUNT, folder]);
+    words.map(str::to_owned).collect()
 }
 
 fn run_step(node: &Node, step: &str, more: &[&str]) {

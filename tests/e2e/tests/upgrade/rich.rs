@@ -11,7 +11,7 @@
 
 mod databases;
 
-use super::{ARCHIVES, accept_copy, pack, unpack};
+use super::{ARCHIVES, accept_copy, kills, pack, unpack};
 use databases::Databases;
 use millstream_e2e::{Node, binary, join_token, run_script};
 use std::fs;
@@ -65,16 +65,7 @@ impl Fixture {
     /// Starts a node after `prepare` has filled the folder of the test.
     fn start(prepare: impl FnOnce(&Path) -> Databases) -> Self {
         let mut databases = None;
-        let runner = |folder: &Path| {
-            let variables = databases.insert(prepare(folder)).variables();
-            let token = fs::read_to_string(folder.join(TOKEN)).unwrap();
-            let own = [
-                "env".to_owned(),
-                format!("MILLSTREAM_TIER_URL={}", folder.join("bucket").display()),
-                token.replace("cluster.join.token", "MILLSTREAM_CLUSTER_JOIN_TOKEN"),
-            ];
-            own.into_iter().chain(variables).collect()
-        };
+        let runner = |folder: &Path| runner(folder, databases.insert(prepare(folder)));
         Self {
             node: Node::start_with_runner(runner, &SETTINGS),
             databases: databases.unwrap(),
@@ -103,6 +94,23 @@ fn the_bucket_continues() {
 }
 
 #[test]
+fn the_folder_continues_after_kills() {
+    let run = |step: &str, folder: &Path, databases: &Databases| {
+        kills::run_step(step, folder, &runner(folder, databases), &SETTINGS);
+    };
+    let mut fixture = Fixture::start(|folder| {
+        unpack(&archive(), folder);
+        accept_copy(&folder.join("data"));
+        let databases = Databases::restore(&folder.join("databases"));
+        run("kill", folder, &databases);
+        databases
+    });
+    fixture.check();
+    fixture.node.kill();
+    run("restart", fixture.node.folder(), &fixture.databases);
+}
+
+#[test]
 #[ignore = "adds the archive to the repository, with the binary of its release"]
 fn write_the_fixture() {
     assert!(!archive().exists(), "{ARCHIVE} must never change");
@@ -116,6 +124,17 @@ fn write_the_fixture() {
     databases.save_binlog(&node.folder().join("databases"));
     let names = ["bucket", "data", "databases", "expected.json", TOKEN];
     pack(node.folder(), &names, &archive());
+}
+
+/// Returns a program that runs the binary with the variables of the archive in `folder`.
+fn runner(folder: &Path, databases: &Databases) -> Vec<String> {
+    let token = fs::read_to_string(folder.join(TOKEN)).unwrap();
+    let own = [
+        "env".to_owned(),
+        format!("MILLSTREAM_TIER_URL={}", folder.join("bucket").display()),
+        token.replace("cluster.join.token", "MILLSTREAM_CLUSTER_JOIN_TOKEN"),
+    ];
+    own.into_iter().chain(databases.variables()).collect()
 }
 
 fn archive() -> PathBuf {
