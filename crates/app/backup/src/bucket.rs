@@ -40,7 +40,7 @@ pub struct Config {
 /// clients can write.
 ///
 /// # Errors
-/// An older release has written the bucket. The quorum has stopped, or can't write.
+/// The bucket has an older or a newer format. The quorum has stopped, or can't write.
 pub async fn open_bucket(
     runtime: &Runtime,
     quorum: &Quorum,
@@ -53,7 +53,7 @@ pub async fn open_bucket(
         }
         let (found, _) = inspect(runtime, tier, FIRST_CHECK_TIMEOUT).await?;
         if matches!(found, Finding::Nothing) {
-            refuse_older_topics(runtime, tier).await?;
+            refuse_other_formats(runtime, tier).await?;
         }
         let open = Change::Open {
             owner: BucketOwner(Uuid::from_u128(runtime.random.next_u128())),
@@ -131,8 +131,9 @@ impl Backup {
     /// Reads who owns the bucket, and stores the consequence in the metadata.
     pub(crate) async fn check_bucket(&self) -> Result<Finding, Error> {
         let inspected = inspect(&self.runtime, &self.tier, CHECK_TIMEOUT).await;
-        // Only another cluster can have written an older format.
-        let (found, error) = inspected.unwrap_or_else(|old| (Finding::Foreign, Some(old.message)));
+        // Only another cluster can have written a format that this node refuses.
+        let (found, error) =
+            inspected.unwrap_or_else(|other| (Finding::Foreign, Some(other.message)));
         self.set_check_error(error);
         self.change_bucket(Change::Found(found)).await?;
         Ok(found)
@@ -154,19 +155,19 @@ async fn change(quorum: &Quorum, request: Change) -> Result<(), QuorumError> {
     quorum.ask(request).await
 }
 
-/// Fails if an older release has offloaded topics. No other fault of the store prevents a start.
-async fn refuse_older_topics(runtime: &Runtime, tier: &Tier) -> Result<(), Error> {
+/// Fails if offloaded topics have another format. No other fault of the store prevents a start.
+async fn refuse_other_formats(runtime: &Runtime, tier: &Tier) -> Result<(), Error> {
     tokio::select! {
         biased;
         checked = tier.check_format() => match checked {
-            Err(error @ TierError::OlderFormat { .. }) => Err(tier_error(error)),
+            Err(error @ (TierError::OlderFormat { .. } | TierError::NewerFormat { .. })) => Err(tier_error(error)),
             _ => Ok(()),
         },
         () = runtime.clock.sleep(FIRST_CHECK_TIMEOUT) => Ok(()),
     }
 }
 
-/// Returns the finding, and the error that has led to it. Fails if the bucket has an older format.
+/// Returns the finding, and the error that has led to it. Fails if the bucket has another format.
 async fn inspect(
     runtime: &Runtime,
     tier: &Tier,
@@ -187,7 +188,9 @@ async fn inspect(
         Err(error @ TierError::Store(StoreError::Request { .. })) => {
             (Finding::Unreachable, Some(error.to_string()))
         }
-        Err(error @ TierError::OlderFormat { .. }) => return Err(tier_error(error)),
+        Err(error @ (TierError::OlderFormat { .. } | TierError::NewerFormat { .. })) => {
+            return Err(tier_error(error));
+        }
         Err(error) => (Finding::Damaged, Some(error.to_string())),
     })
 }

@@ -255,9 +255,9 @@ impl Node {
     }
 }
 
-/// Checks the format of the data folder, and learns the node's id in its cluster.
+/// Checks the metadata in the data folder, and learns the node's id in its cluster.
 async fn open_links(runtime: &Runtime, settings: &mut Settings) -> Result<Links, Error> {
-    millstream_quorum::check_format(&*runtime.disk, &settings.data_dir).await?;
+    millstream_quorum::check_readable(&*runtime.disk, &settings.data_dir).await?;
     let links = Links::open(runtime, settings).await?;
     settings.set_node_id(links.node);
     Ok(links)

@@ -7,6 +7,7 @@ pub use content::Content;
 
 use crate::record::DeploymentRecord;
 use crate::{Decision, DeploymentKey, Error, Image, Record, admission, functions, links, owners};
+use millstream_upgrade::spec;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -67,8 +68,11 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
     let generation = stored.map_or(0, |stored| stored.generation);
     let is_next = record.generation.checked_sub(1) == Some(generation);
     let previous = stored.map(|stored| stored.value.to_value());
+    // The writer may have read the spec before a new feature level has converted it.
     let is_same = previous.as_ref().is_some_and(|previous| {
-        record.generation == generation && previous["spec"] == value["spec"]
+        record.generation == generation
+            && spec::convert(&record.kind, &previous["spec"])
+                == spec::convert(&record.kind, &value["spec"])
     });
     if !(is_next || is_same) || !knows_pending(previous.as_ref(), &value) {
         let DeploymentRecord {
@@ -132,6 +136,17 @@ pub fn delete(image: &Image, kind: &str, name: &str) -> Result<Decision<()>, Err
     }
     records.push(Record::RemoveDeployment { kind, name });
     Ok(Decision::new(records, ()))
+}
+
+/// Returns a deployment in its present form, with the same generation. Returns `None` if it has that
+/// form, or if the result would exceed the limits of [`put`].
+pub(crate) fn converted(stored: &DeploymentRecord) -> Option<DeploymentRecord> {
+    let value = spec::convert_stored(&stored.kind, &stored.value.to_value())?;
+    let next = DeploymentRecord {
+        value: value.clone().into(),
+        ..stored.clone()
+    };
+    check_limits(&next, &value).is_ok().then_some(next)
 }
 
 /// Returns whether the writer of `next` has seen the last command begin or end. Otherwise it could

@@ -1,17 +1,20 @@
 //! Feature levels: the records and calls that all nodes of a cluster understand.
 //!
 //! A version that adds a kind of record or call raises [`LEVEL_SUPPORTED`], and uses the addition
-//! only when [`Image::feature_level`] has reached that level. A release with a new format of the
-//! data folder deletes these checks, because all its clusters are new.
+//! only when [`Image::feature_level`] has reached that level. Until then a node writes what the
+//! earlier release writes, so that it can go back to that release.
 
-use crate::{Decision, Error, Image, Record};
+use crate::{Decision, Error, Image, Record, deployments};
 use millstream_types::{BrokerEpoch, BrokerId};
 
-/// Highest level that this version supports, and the level of a new cluster.
-pub const LEVEL_SUPPORTED: i16 = 2;
+pub use millstream_upgrade::{LEVEL_OF_0_4, LEVEL_SUPPORTED};
+
+/// Most bytes of converted objects in the entry that raises the level, which must fit one call to a
+/// follower. The other objects stay as they are, because readers convert too.
+const CONVERTED_BYTES_MAX: usize = 16 << 20;
 
 /// Raises the level to [`LEVEL_SUPPORTED`] if the registration of every broker is among
-/// `upgraded`. Returns whether the level has changed.
+/// `upgraded`, and stores the objects in their present form. Returns whether the level has changed.
 #[must_use]
 pub fn raise(image: &Image, upgraded: &[(BrokerId, BrokerEpoch)]) -> Decision<bool> {
     let is_complete = image
@@ -24,7 +27,19 @@ pub fn raise(image: &Image, upgraded: &[(BrokerId, BrokerEpoch)]) -> Decision<bo
         cluster_id,
         feature_level: LEVEL_SUPPORTED,
     });
-    Decision::new(Vec::from_iter(level), true)
+    let mut records = Vec::from_iter(level);
+    let mut bytes = 0;
+    for stored in image.deployment_records() {
+        let Some(next) = deployments::converted(&stored) else {
+            continue;
+        };
+        bytes += next.value.text().len();
+        if bytes > CONVERTED_BYTES_MAX {
+            break;
+        }
+        records.push(Record::Deployment(next));
+    }
+    Decision::new(records, true)
 }
 
 /// Checks that a broker can read the records of its cluster.

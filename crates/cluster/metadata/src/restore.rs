@@ -1,7 +1,7 @@
 //! The metadata in a checkpoint, and its restore into another cluster.
 
 use crate::topics::{self, Recover};
-use crate::{Decision, Error, Image, Record, owners};
+use crate::{Decision, Error, Image, Record, deployments, features, owners};
 use millstream_types::internal_topics::is_internal;
 use millstream_types::{BrokerEpoch, BrokerId, Offset, ProducerId, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
@@ -81,7 +81,7 @@ pub(crate) fn begin(image: &Image, request: &Begin) -> Result<Decision<()>, Erro
     for record in &request.records {
         let is_wanted = belongs_to_records(record) || (is_whole && !belongs_to_topic(record));
         if is_wanted && !has_schema(image, record)? {
-            records.push(paused(record.clone()));
+            records.push(paused(converted(image, record)));
         }
     }
     let mut next = image.clone();
@@ -185,6 +185,17 @@ fn id_gaps(saved: &[Record]) -> [Record; 2] {
             next: ProducerId(next_producer.saturating_add(PRODUCER_ID_GAP)),
         },
     ]
+}
+
+/// Returns a saved record in its present form, unless the cluster may have nodes of an older release.
+fn converted(image: &Image, saved: &Record) -> Record {
+    if image.feature_level() >= features::LEVEL_SUPPORTED
+        && let Record::Deployment(stored) = saved
+        && let Some(next) = deployments::converted(stored)
+    {
+        return Record::Deployment(next);
+    }
+    saved.clone()
 }
 
 fn paused(mut record: Record) -> Record {

@@ -42,7 +42,7 @@ pub enum Error {
         supported: u32,
     },
     /// An older version of Millstream wrote the file.
-    #[error("the data folder {folder} has format {found}, but this binary reads only format {supported}, that of Millstream 0.4 (0.3 wrote format 3, and earlier releases format 2). The folder is unchanged. Run the older release on it, and this one with an empty data folder; copy the topics and offsets with `millstream link create`, and the rest with `millstream export` and `millstream apply`; see docs/operating/upgrade.md", folder = data_folder(path).display())]
+    #[error("the data folder {folder} has format {found}, but the oldest that this binary reads is format {supported}, that of Millstream 0.4 (0.3 wrote format 3, and earlier releases format 2). The folder is unchanged. Run the older release on it, and this one with an empty data folder; copy the topics and offsets with `millstream link create`, and the rest with `millstream export` and `millstream apply`; see docs/operating/upgrade.md", folder = data_folder(path).display())]
     OlderFormat {
         path: PathBuf,
         found: u32,

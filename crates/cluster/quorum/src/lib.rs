@@ -36,7 +36,7 @@ pub use controller::reconfiguration::BalancerState;
 pub use cuts::graph::Link;
 pub use error::Error;
 pub use handle::{Handle, QuorumState};
-pub use lifecycle::identity::check_format;
+pub use lifecycle::identity::{check_format, check_readable};
 pub use lifecycle::join::join;
 pub use lifecycle::service::Service;
 pub use lifecycle::withdrawal::DiskHealth;

@@ -4,12 +4,13 @@
 use crate::backup::Cut;
 use crate::error::Error;
 use crate::layout;
-use crate::manifest::{self, Object};
+use crate::manifest::{self, FORMAT, Object};
 use crate::ownership::taking_over;
 use crate::tier::Tier;
 use bytes::Bytes;
 use millstream_store::Created;
 use millstream_types::{BucketOwner, TimestampMs, TopicId};
+use millstream_upgrade::{LEVEL_OF_0_4, LEVEL_SUPPORTED};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 /// State of a cluster at one moment. It can contain secrets.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Checkpoint {
-    /// Format version, see [`crate::FORMAT`].
+    /// Format version, see [`Checkpoint::format_at`].
     pub format: u32,
     pub number: u64,
     pub owner: BucketOwner,
@@ -32,6 +33,22 @@ pub struct Checkpoint {
     /// Topics of which some partitions could not be saved. These have the copies of an earlier
     /// checkpoint, or none.
     pub old: Vec<UnsavedTopic>,
+}
+
+impl Checkpoint {
+    /// Newest format that this version reads.
+    pub const FORMAT_MAX: u32 = Self::format_at(LEVEL_SUPPORTED);
+
+    /// Returns the format that a cluster writes at a feature level. Each level after that of 0.4 adds
+    /// one, so a release refuses a backup with metadata or internal topics that it would misread.
+    #[must_use]
+    pub const fn format_at(level: i16) -> u32 {
+        if level > LEVEL_OF_0_4 {
+            FORMAT + level.abs_diff(LEVEL_OF_0_4) as u32
+        } else {
+            FORMAT
+        }
+    }
 }
 
 /// A topic that is older than its checkpoint.
@@ -89,7 +106,8 @@ impl Tier {
     /// Errors of the store; [`Error::Corrupt`] and [`Error::NewerFormat`].
     pub async fn checkpoint(&self, number: u64) -> Result<Checkpoint, Error> {
         let object = layout::numbered(&self.checkpoints(), number);
-        manifest::decode(object.as_ref(), &self.0.store.get(&object).await?)
+        let content = self.0.store.get(&object).await?;
+        manifest::decode_up_to(Checkpoint::FORMAT_MAX, object.as_ref(), &content)
     }
 
     /// Reads the newest checkpoint that is not damaged.

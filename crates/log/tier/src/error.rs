@@ -77,7 +77,7 @@ pub enum Error {
     },
     /// An older version wrote the object.
     #[error(
-        "object {object} has format {found}, but this binary reads only format {known}, that of Millstream 0.4 (0.3 wrote format 4, and earlier releases format 2). Run the older release on this bucket, and this one with another tier.url; copy the topics and offsets with `millstream link create`, and the rest with `millstream export` and `millstream apply`; see docs/operating/upgrade.md"
+        "object {object} has format {found}, but the oldest that this binary reads is format {known}, that of Millstream 0.4 (0.3 wrote format 4, and earlier releases format 2). Run the older release on this bucket, and this one with another tier.url; copy the topics and offsets with `millstream link create`, and the rest with `millstream export` and `millstream apply`; see docs/operating/upgrade.md"
     )]
     OlderFormat {
         object: String,

@@ -15,8 +15,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Format of manifests and checkpoints; others are refused. It also stands for the rest of the
-/// bucket, including the metadata and internal topics in a backup.
+/// Format of manifests, and the oldest format of checkpoints that this code reads. See
+/// [`crate::Checkpoint::format_at`] for the later ones.
 pub const FORMAT: u32 = 5;
 /// Start of a manifest whose first field is the CRC-32C of everything after the field's comma.
 const CRC_FIELD: &str = "{\"crc32c\": ";
@@ -277,7 +277,13 @@ fn fits_crc(content: &[u8]) -> Option<bool> {
     Some(crc.parse::<u32>().ok() == Some(crc32c(&[fields.as_bytes()])))
 }
 
-pub(crate) fn decode<T: serde::de::DeserializeOwned>(
+fn decode<T: serde::de::DeserializeOwned>(object: &str, content: &[u8]) -> Result<T, Error> {
+    decode_up_to(FORMAT, object, content)
+}
+
+/// Decodes an object whose format is between [`FORMAT`] and `newest`.
+pub(crate) fn decode_up_to<T: serde::de::DeserializeOwned>(
+    newest: u32,
     object: &str,
     content: &[u8],
 ) -> Result<T, Error> {
@@ -292,11 +298,11 @@ pub(crate) fn decode<T: serde::de::DeserializeOwned>(
     // Read the format first: fields of a newer format may not parse.
     let version: Version = serde_json::from_slice(content)
         .map_err(|error| Error::corrupt(object, error.to_string()))?;
-    if version.format > FORMAT {
+    if version.format > newest {
         return Err(Error::NewerFormat {
             object: object.to_owned(),
             found: version.format,
-            known: FORMAT,
+            known: newest,
         });
     }
     if version.format < FORMAT {

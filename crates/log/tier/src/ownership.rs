@@ -149,7 +149,8 @@ impl Ownership {
         let mut outcome = Ok(None);
         for object in checkpoints.iter().rev() {
             let content = store.get(&object.location).await?;
-            match manifest::decode::<Header>(object.location.as_ref(), &content) {
+            let name = object.location.as_ref();
+            match manifest::decode_up_to::<Header>(Checkpoint::FORMAT_MAX, name, &content) {
                 Err(error @ Error::Corrupt { .. }) => outcome = Err(error),
                 header => return header.map(|header| Some(header.owner)),
             }

@@ -9,7 +9,7 @@ use millstream_metadata::restore::saved_records;
 use millstream_router::tier_error;
 use millstream_runtime::Backoff;
 use millstream_task::Error;
-use millstream_tier::{Checkpoint, FORMAT, SavedPartition, UnsavedTopic};
+use millstream_tier::{Checkpoint, SavedPartition, UnsavedTopic};
 use millstream_types::ErrorKind;
 use millstream_types::internal_topics::is_internal;
 use serde_json::{Value, json};
@@ -143,9 +143,12 @@ impl Writer {
         let records = json!(saved_records(&image, is_whole));
         // Two checkpoints always stay, so it takes two to replace a backup.
         let ends_backup = !is_whole && self.newest.as_ref().is_some_and(|one| one.is_whole);
-        if ends_backup || !self.has(&records, &partitions, &old) {
+        // The level may have risen while the copies were taken.
+        let format = Checkpoint::format_at(node.quorum.image().feature_level());
+        let is_raised = self.newest.as_ref().is_some_and(|one| one.format < format);
+        if ends_backup || is_raised || !self.has(&records, &partitions, &old) {
             let mut checkpoint = Checkpoint {
-                format: FORMAT,
+                format,
                 number: highest + 1,
                 owner: node.tier.owner(),
                 time,

@@ -262,6 +262,7 @@ impl Backup {
             takeover: takeover.map(|(checkpoint, number)| Checkpoint {
                 number,
                 owner: self.tier.owner(),
+                format: Checkpoint::format_at(image.feature_level()),
                 ..checkpoint
             }),
             topics,
@@ -292,6 +293,15 @@ impl Backup {
             }
             let chosen = tier.patiently(|| tier.checkpoint(number)).await;
             checkpoint = Some(chosen.map_err(tier_error)?);
+        }
+        let level = own.feature_level();
+        if checkpoint
+            .iter()
+            .any(|one| one.format > Checkpoint::format_at(level))
+        {
+            return Err(refused(format!(
+                "the checkpoint needs a higher feature level than this cluster's level {level}; upgrade all nodes first"
+            )));
         }
         let records = checkpoint
             .as_ref()

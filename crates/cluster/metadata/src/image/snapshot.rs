@@ -42,7 +42,7 @@ impl Image {
             .chain(self.scram_records())
             .chain(self.access.records())
             .chain(self.topic_records())
-            .chain(self.deployment_records())
+            .chain(self.deployment_records().map(Record::Deployment))
             .chain(self.owner_records())
             .chain(self.schema_records())
     }
@@ -194,15 +194,15 @@ impl Image {
         owners.chain((epoch > 0).then_some(Record::OwnerEpoch { epoch }))
     }
 
-    fn deployment_records(&self) -> impl Iterator<Item = Record> {
-        self.deployments.iter().map(|(key, deployment)| {
-            Record::Deployment(DeploymentRecord {
+    pub(crate) fn deployment_records(&self) -> impl Iterator<Item = DeploymentRecord> {
+        self.deployments
+            .iter()
+            .map(|(key, deployment)| DeploymentRecord {
                 kind: key.kind.clone(),
                 name: key.name.clone(),
                 generation: deployment.generation,
                 value: deployment.value.clone(),
             })
-        })
     }
 
     fn schema_records(&self) -> impl Iterator<Item = Record> {

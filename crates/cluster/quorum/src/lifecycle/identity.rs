@@ -3,7 +3,11 @@
 
 use crate::Error;
 use crate::error::DiskContext;
+use crate::log::hard_state::{self, FORMAT_MAX, format_at};
+use crate::log::{recovery, snapshot_file};
+use crate::raft_types::Payload;
 use bytes::Bytes;
+use millstream_metadata::Record;
 use millstream_runtime::{Disk, DiskFile, LOCK_FILE, Random, lock_folder};
 use millstream_types::{BrokerId, ClusterId, DirectoryId, FolderIdentity, InvalidFolderIdentity};
 use std::path::Path;
@@ -26,11 +30,58 @@ pub(crate) struct ExpectedIdentity {
 /// # Errors
 /// [`Error::OlderFormat`] or [`Error::NewerFormat`]. The start of the quorum reports other errors.
 pub async fn check_format(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
-    let dir = data_dir.join(crate::lifecycle::service::FOLDER);
-    match crate::log::hard_state::read(disk, &dir).await {
+    match read_metadata(disk, data_dir).await {
         Err(error @ (Error::OlderFormat { .. } | Error::NewerFormat { .. })) => Err(error),
         _ => Ok(()),
     }
+}
+
+/// Like [`check_format`], and also refuses damaged metadata. A node calls it before its first write.
+///
+/// # Errors
+/// As [`check_format`]; [`Error::Corrupt`], or [`Error::FolderInUse`] in its place.
+pub async fn check_readable(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
+    match read_metadata(disk, data_dir).await {
+        Err(Error::Disk { .. }) => Ok(()),
+        Err(error @ Error::Corrupt { .. }) => {
+            // The files of a running node change while they are read.
+            if matches!(disk.exists(&data_dir.join(LOCK_FILE)).await, Ok(true)) {
+                lock(disk, data_dir).await?;
+            }
+            Err(error)
+        }
+        read => read,
+    }
+}
+
+/// Reads the hard state, the identity, the snapshot and the log, and checks their feature level.
+async fn read_metadata(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
+    let dir = data_dir.join(crate::lifecycle::service::FOLDER);
+    let stored = hard_state::read(disk, &dir).await?;
+    let path = data_dir.join(FolderIdentity::FILE);
+    parse(&path, &disk.read(&path).await.disk_context("read", &path)?)?;
+    let snapshot = snapshot_file::load(disk, &dir).await?;
+    let mut level = snapshot.map_or(0, |(_, image, _)| image.feature_level());
+    // A kill can come between the entry with a new level and the new format in the hard state.
+    let (log, _) = recovery::read(disk, &dir, &stored).await?;
+    for entry in log.entries.values() {
+        let Payload::Normal(proposal) = &entry.payload else {
+            continue;
+        };
+        for record in proposal.records.iter() {
+            if let Record::Cluster { feature_level, .. } = record {
+                level = level.max(*feature_level);
+            }
+        }
+    }
+    if format_at(level) > FORMAT_MAX {
+        return Err(Error::NewerFormat {
+            path: dir,
+            found: format_at(level),
+            supported: FORMAT_MAX,
+        });
+    }
+    Ok(())
 }
 
 /// Locks the folder for this process until the returned file is dropped.
@@ -57,7 +108,7 @@ pub(crate) async fn load_or_create(
     }
     let log = data_dir.join(crate::lifecycle::service::FOLDER);
     if disk
-        .exists(&log.join(crate::log::hard_state::FILE))
+        .exists(&log.join(hard_state::FILE))
         .await
         .disk_context("look for", &log)?
     {

@@ -126,7 +126,7 @@ async fn build(
     );
     let runtime = &with_retrying_disk(runtime, free_space.clone());
     let published = empty_state(&config)?;
-    let machine = StateMachine::open(runtime, &dir, published.clone()).await?;
+    let mut machine = StateMachine::open(runtime, &dir, published.clone()).await?;
     check_cluster(
         &config.data_dir,
         &stored,
@@ -136,6 +136,8 @@ async fn build(
     let log_commands = log.commands();
     let reader = log.reader();
     let hard_state = log.hard_state();
+    let kept = machine.keep_format_in(hard_state.clone()).await;
+    kept.disk_context("write", &dir)?;
     let mut start_state = StartState::read(&config, stored, &log, &machine).await;
     store_boot_id(&config, &log).await?;
     let identity = check_folder(runtime, &config, &log, stored, &mut start_state).await?;

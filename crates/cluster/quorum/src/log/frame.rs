@@ -20,8 +20,8 @@ pub(crate) const HEADER_LEN: usize = 24;
 pub(crate) const FRAME_HEAD_LEN: usize = 8;
 /// Maximum length of a body. Limits the effect of a damaged length field.
 pub(crate) const BODY_LEN_MAX: usize = 256 << 20;
-/// Format version that this code writes and reads. It also stands for the rest of the data folder:
-/// raise it when any stored format changes, and keep no reader for the old one.
+/// Format version in the headers, and the oldest format of a data folder that this code reads. The
+/// format of the whole folder is in the hard state, and follows the feature level.
 pub(crate) const FORMAT: u32 = 4;
 
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {

@@ -4,12 +4,16 @@
 //! The JSON contains the birth time of the file itself, which reveals a copy. The file is new after
 //! every start, stop and vote, so this also works if a restore overwrites files in place or skips
 //! unchanged ones.
+//!
+//! Its `version` is the format of the whole data folder. Every release reads it before its first
+//! write, so one that lacks the folder's feature level refuses the folder.
 
 use crate::Error;
 use crate::error::DiskContext;
 use crate::log::frame::{FORMAT, crc32c};
 use crate::raft_types::{LogId, Vote};
 use bytes::Bytes;
+use millstream_metadata::features::{LEVEL_OF_0_4, LEVEL_SUPPORTED};
 use millstream_runtime::{Disk, OpenMode};
 use millstream_types::TopicId;
 use serde::{Deserialize, Serialize};
@@ -21,6 +25,17 @@ use uuid::Uuid;
 
 /// File name in the quorum's folder.
 pub(crate) const FILE: &str = "quorum-state";
+/// Newest format of a data folder that this version reads.
+pub(crate) const FORMAT_MAX: u32 = format_at(LEVEL_SUPPORTED);
+
+/// Returns the format of a data folder at a feature level. Each level after that of 0.4 adds one.
+pub(crate) const fn format_at(level: i16) -> u32 {
+    if level > LEVEL_OF_0_4 {
+        FORMAT + level.abs_diff(LEVEL_OF_0_4) as u32
+    } else {
+        FORMAT
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StoredState {
@@ -140,6 +155,12 @@ impl HardState {
         Ok(())
     }
 
+    /// Raises the format of the folder to that of a feature level.
+    pub(crate) async fn raise_format(&self, level: i16) -> std::io::Result<()> {
+        self.update(|stored| stored.version = stored.version.max(format_at(level)))
+            .await
+    }
+
     /// Replaces the file by one that contains its own birth time.
     async fn write(&self, next: &mut StoredState) -> std::io::Result<()> {
         let disk = &*self.disk;
@@ -206,12 +227,12 @@ fn parse(path: &Path, content: &[u8]) -> Result<StoredState, Error> {
         .and_then(serde_json::Value::as_u64)
         .and_then(|version| u32::try_from(version).ok());
     match version {
-        Some(found) if found > FORMAT => Err(Error::NewerFormat {
+        Some(found) if found > FORMAT_MAX => Err(Error::NewerFormat {
             path: path.to_owned(),
             found,
-            supported: FORMAT,
+            supported: FORMAT_MAX,
         }),
-        Some(FORMAT) => serde_json::from_value(value).map_err(|error| corrupt(error.to_string())),
+        Some(FORMAT..) => serde_json::from_value(value).map_err(|error| corrupt(error.to_string())),
         Some(found) => Err(Error::OlderFormat {
             path: path.to_owned(),
             found,
@@ -241,7 +262,7 @@ mod tests {
                 error,
                 Error::NewerFormat {
                     found: 99,
-                    supported: FORMAT,
+                    supported: FORMAT_MAX,
                     ..
                 }
             ),

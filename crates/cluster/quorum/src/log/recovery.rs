@@ -43,11 +43,51 @@ pub(crate) fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:020}.log"))
 }
 
+/// End of the log, which a crash may have torn.
+#[derive(Default)]
+pub(crate) struct Tail {
+    /// Last file, if its header is torn.
+    torn_file: Option<PathBuf>,
+    /// Readable length of the last of the other files.
+    end: u64,
+}
+
+/// Reads the log, and then removes a torn write. A damaged log stays unchanged.
 pub(crate) async fn recover(
     disk: &dyn Disk,
     dir: &Path,
     stored: &StoredState,
 ) -> Result<Recovered, Error> {
+    let (mut found, Tail { torn_file, end }) = read(disk, dir, stored).await?;
+    if let Some(path) = torn_file {
+        disk.remove_file(&path)
+            .await
+            .disk_context("remove", &path)?;
+        disk.sync_dir(dir).await.disk_context("sync", dir)?;
+    }
+    if let Some(last) = found.segments.last() {
+        let path = segment_path(dir, last.number);
+        let file = disk
+            .open(&path, OpenMode::Append)
+            .await
+            .disk_context("open", &path)?;
+        if end < file.len() {
+            tracing::warn!(path = %path.display(), at = end, bytes = file.len() - end, "truncated a torn write after a crash");
+            file.truncate(end).await.disk_context("cut", &path)?;
+            file.sync().await.disk_context("sync", &path)?;
+        }
+        found.active = Some(file);
+    }
+    Ok(found)
+}
+
+/// Reads the log without changing it. The result has no open file.
+pub(crate) async fn read(
+    disk: &dyn Disk,
+    dir: &Path,
+    stored: &StoredState,
+) -> Result<(Recovered, Tail), Error> {
+    let mut tail = Tail::default();
     let mut replay = Replay {
         next: None,
         purged: stored.purged,
@@ -64,31 +104,16 @@ pub(crate) async fn recover(
             ));
         }
         let is_last = place + 1 == numbers.len();
-        let file = disk
-            .open(&path, OpenMode::Append)
-            .await
-            .disk_context("open", &path)?;
-        let content = file
-            .read_at(0, usize::try_from(file.len()).unwrap_or(usize::MAX))
-            .await
-            .disk_context("read", &path)?;
+        let content = disk.read(&path).await.disk_context("read", &path)?;
         if is_last && stored.clean_end.is_none() && has_torn_header(&path, &content) {
-            disk.remove_file(&path)
-                .await
-                .disk_context("remove", &path)?;
-            disk.sync_dir(dir).await.disk_context("sync", dir)?;
+            tail.torn_file = Some(path);
             continue;
         }
         let end = replay.file(&path, *number, &content)?;
         check_end(&path, is_last, &content, (end, *number), stored)?;
-        if end < content.len() {
-            tracing::warn!(path = %path.display(), at = end, bytes = content.len() - end, "truncated a torn write after a crash");
-            file.truncate(end as u64).await.disk_context("cut", &path)?;
-            file.sync().await.disk_context("sync", &path)?;
-        }
-        replay.found.active = Some(file);
+        tail.end = end as u64;
     }
-    replay.finish(dir)
+    Ok((replay.finish(dir)?, tail))
 }
 
 pub(crate) async fn numbers(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, Error> {

@@ -1,6 +1,7 @@
 //! The state machine applies committed records to the image and publishes it.
 
 use crate::Error;
+use crate::log::hard_state::HardState;
 use crate::log::snapshot_file;
 use crate::raft_types::{
     LogId, Outcome, Payload, ReplicaId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
@@ -49,6 +50,10 @@ pub(crate) struct StateMachine {
     progress: Progress,
     published: Published,
     newest: Newest,
+    /// Holds the format of the data folder.
+    hard_state: Option<Arc<HardState>>,
+    /// Highest feature level that the format is known to cover.
+    stored_level: i16,
 }
 
 impl StateMachine {
@@ -69,11 +74,31 @@ impl StateMachine {
             progress: Progress::default(),
             published,
             newest: Arc::default(),
+            hard_state: None,
+            stored_level: 0,
         };
         if let Some((meta, image, file)) = snapshot_file::load(&*runtime.disk, dir).await? {
             machine.adopt(meta, image, file)?;
         }
         Ok(machine)
+    }
+
+    /// Makes the format in `hard_state` follow the feature level, from now on.
+    pub(crate) async fn keep_format_in(&mut self, hard_state: Arc<HardState>) -> io::Result<()> {
+        self.hard_state = Some(hard_state);
+        self.store_level(self.image.feature_level()).await
+    }
+
+    /// Closes the folder to releases without `level`. This precedes the publication of the level,
+    /// after which the node writes forms that such a release would misread or delete.
+    async fn store_level(&mut self, level: i16) -> io::Result<()> {
+        if level > self.stored_level
+            && let Some(hard_state) = &self.hard_state
+        {
+            hard_state.raise_format(level).await?;
+            self.stored_level = level;
+        }
+        Ok(())
     }
 
     pub(crate) const fn image(&self) -> &Image {
@@ -181,6 +206,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 })?;
             answers.extend(responder.map(|responder| (responder, outcome)));
         }
+        self.store_level(self.image.feature_level()).await?;
         // Publish before the response, so that callers can read their own decisions.
         self.publish();
         for (responder, outcome) in answers {
@@ -212,6 +238,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 "the content of a snapshot does not match its announced meta",
             ));
         }
+        self.store_level(image.feature_level()).await?;
         snapshot_file::store(&*self.runtime.disk, &self.dir, meta, snapshot.clone()).await?;
         self.adopt(meta.clone(), image, snapshot)
             .map_err(io::Error::other)
