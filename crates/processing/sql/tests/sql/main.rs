@@ -32,3 +32,4 @@ mod records;
 mod rooms;
 mod searches;
 mod streams;
+mod upgrade;

@@ -1,0 +1,6 @@
+//! Tests that this version continues the streams and views that an earlier one has stored.
+
+mod catalog;
+mod corpus;
+mod golden;
+mod specs;
