@@ -183,6 +183,22 @@ impl ClosedMetadata {
             .collect()
     }
 
+    /// Returns the metadata after the last entry of the log, which need not be committed.
+    ///
+    /// # Errors
+    /// The snapshot or an entry is missing, or an entry can't be applied.
+    pub fn image(&self) -> Result<Image, Error> {
+        let salvaged = self.read_entries()?;
+        match salvaged.unreadable.iter().chain(&salvaged.dependent).min() {
+            None => Ok(salvaged.image),
+            Some(index) => Err(Error::Corrupt {
+                path: self.dir.clone(),
+                position: 0,
+                reason: format!("entry {index} is missing or can't be applied"),
+            }),
+        }
+    }
+
     /// Describes what a repair loses, one sentence per line. `found` are the topics in the data
     /// folder.
     ///
