@@ -3,6 +3,7 @@
 //! makes and checks their content.
 
 mod kills;
+mod refusals;
 mod rich;
 mod rolling;
 

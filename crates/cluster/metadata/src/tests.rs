@@ -8,6 +8,7 @@ mod bucket;
 mod commands;
 mod configs;
 mod deployments;
+mod features;
 mod history;
 mod links;
 mod quotas;

@@ -2,11 +2,13 @@
 //! decision.
 
 use super::run_process;
+use crate::log::hard_state::{self, HardState};
 use crate::log::state_machine::{Progress, Published, StateMachine};
 use crate::raft_types::{Entry, Payload, Proposal, log_id};
+use millstream_metadata::features::LEVEL_OF_0_4;
 use millstream_metadata::{Image, Record};
 use millstream_runtime::{Runtime, SimDisk};
-use millstream_types::{ProducerId, TopicId};
+use millstream_types::{ClusterId, ProducerId, TopicId};
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftStateMachine;
 use std::path::Path;
@@ -107,5 +109,26 @@ fn an_inapplicable_entry_fails_and_changes_nothing() {
         );
         assert_eq!(machine.applied_state().await.unwrap().0, Some(log_id(1, 0)));
         assert_eq!(published.image.borrow().next_producer_id().0, 1000);
+    });
+}
+
+#[test]
+fn the_format_of_the_folder_follows_the_level() {
+    run_process(1, &Arc::new(SimDisk::new()), async |runtime| {
+        let (mut machine, _) = machine(&runtime).await;
+        let dir = Path::new("/metadata");
+        let state = HardState::open(runtime.disk.clone(), dir).await.unwrap();
+        machine.keep_format_in(Arc::new(state)).await.unwrap();
+        let levels = [(LEVEL_OF_0_4, 4), (3, 5)];
+        for (index, (feature_level, format)) in (0..).zip(levels) {
+            let level = Record::Cluster {
+                cluster_id: ClusterId::ZERO,
+                feature_level,
+            };
+            let entries = vec![entry(1, index, 1, level)];
+            apply(&mut machine, entries).await.unwrap();
+            let stored = hard_state::read(&*runtime.disk, dir).await.unwrap();
+            assert_eq!(serde_json::json!(stored)["version"], format);
+        }
     });
 }

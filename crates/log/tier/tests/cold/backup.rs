@@ -154,3 +154,8 @@ async fn offloaded_segments_outlast_their_deletion_until_the_copy_expires() {
         assert!(harness.objects("/segments/").await.is_empty());
     }
 }
+
+#[test]
+fn the_format_of_a_checkpoint_follows_the_level() {
+    assert_eq!([0, 2, 3].map(Checkpoint::format_at), [5, 5, 6]);
+}
