@@ -64,6 +64,7 @@ pub enum Command {
     Doctor(commands::doctor::Doctor),
     Config(commands::config::Config),
     Log(commands::log::Log),
+    Upgrade(commands::upgrade::Upgrade),
     User(commands::user::User),
     Acl(commands::acl::Acl),
     Quota(commands::quota::Quota),

@@ -37,6 +37,7 @@ pub mod test;
 pub mod tier;
 pub mod token;
 pub mod topic;
+pub mod upgrade;
 pub mod user;
 pub mod verify;
 pub mod version;

@@ -109,6 +109,7 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Token(command) => commands::token::run(command).await,
         Command::Profile(command) => commands::profile::run(command).await,
         Command::Log(command) => commands::log::run(command).await,
+        Command::Upgrade(command) => commands::upgrade::run(command).await,
         Command::Doctor(command) => commands::doctor::run(command).await,
         Command::Config(command) => commands::config::run(command).await,
         Command::Completions(_) | Command::Version => Ok(()),

@@ -9,6 +9,7 @@ mod kinds;
 mod node;
 mod project_schema;
 mod settings;
+pub mod upgrade_check;
 
 pub use adapters::controller::options_of_lost_topic;
 pub use cluster::{init_cluster, new_token, read_token};

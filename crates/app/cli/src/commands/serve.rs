@@ -73,7 +73,7 @@ pub struct Serve {
 }
 
 /// The options of a node, for the commands that run or check one.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub struct NodeOptions {
     /// The data folder [default: ./millstream-data]. Can be repeated: the other folders hold
     /// further partitions, on disks of their own (log.dirs).

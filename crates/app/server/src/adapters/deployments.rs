@@ -72,7 +72,7 @@ impl QuorumDeployments {
     }
 }
 
-fn stored_deployments(image: &Image) -> Vec<Deployment> {
+pub fn stored_deployments(image: &Image) -> Vec<Deployment> {
     let keys = image.deployments().keys();
     let mut found: Vec<_> = keys
         .filter_map(|key| stored_deployment(image, key))

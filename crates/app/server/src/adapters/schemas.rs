@@ -63,17 +63,42 @@ impl SchemaLookup for QuorumSchemas {
     }
 
     fn latest(&self, subject: &str) -> Option<Registered> {
-        let image = self.0.image();
-        let (version, state) = image.subject(subject)?.latest()?;
-        registered(&image, subject, version, state.id)
+        self.now().latest(subject)
     }
 
     fn id_of_guid(&self, guid: millstream_schema::Guid) -> Option<i32> {
-        self.0.image().schema_id_of_guid(guid)
+        self.now().id_of_guid(guid)
     }
 
     fn by_id(&self, id: i32) -> Option<Registered> {
-        let image = self.0.image();
+        self.now().by_id(id)
+    }
+
+    fn version_ids(&self, subject: &str) -> Vec<(i32, i32)> {
+        self.now().version_ids(subject)
+    }
+
+    fn by_version(&self, subject: &str, version: i32) -> Option<Registered> {
+        self.now().by_version(subject, version)
+    }
+}
+
+/// The schemas of one image.
+pub struct ImageSchemas(pub Arc<Image>);
+
+impl SchemaLookup for ImageSchemas {
+    fn latest(&self, subject: &str) -> Option<Registered> {
+        let image = &self.0;
+        let (version, state) = image.subject(subject)?.latest()?;
+        registered(image, subject, version, state.id)
+    }
+
+    fn id_of_guid(&self, guid: millstream_schema::Guid) -> Option<i32> {
+        self.0.schema_id_of_guid(guid)
+    }
+
+    fn by_id(&self, id: i32) -> Option<Registered> {
+        let image = &self.0;
         image.schema(id)?;
         let find = |(name, stored): (&Arc<str>, &Arc<millstream_metadata::Subject>)| {
             let version = stored
@@ -81,13 +106,13 @@ impl SchemaLookup for QuorumSchemas {
                 .iter()
                 .find(|(_, state)| state.id == id)
                 .map(|(version, _)| *version)?;
-            registered(&image, name, version, id)
+            registered(image, name, version, id)
         };
         image.subjects().iter().find_map(find)
     }
 
     fn version_ids(&self, subject: &str) -> Vec<(i32, i32)> {
-        let image = self.0.image();
+        let image = &self.0;
         let live = image
             .subject(subject)
             .into_iter()
@@ -96,13 +121,17 @@ impl SchemaLookup for QuorumSchemas {
     }
 
     fn by_version(&self, subject: &str, version: i32) -> Option<Registered> {
-        let image = self.0.image();
+        let image = &self.0;
         let id = image.subject(subject)?.versions.get(&version)?.id;
-        registered(&image, subject, version, id)
+        registered(image, subject, version, id)
     }
 }
 
 impl QuorumSchemas {
+    fn now(&self) -> ImageSchemas {
+        ImageSchemas(self.0.image())
+    }
+
     async fn ask<C: Command>(&self, command: C) -> Result<C::Answer, SchemasError> {
         self.0.ask(command).await.map_err(|error| match error {
             QuorumError::Refused(error) => SchemasError::Metadata(error),
