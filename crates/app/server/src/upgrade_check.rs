@@ -52,8 +52,8 @@ pub struct CheckedObject {
 
 #[derive(Debug)]
 pub struct Report {
-    /// Feature level of the data.
-    pub level: i16,
+    /// Feature level of the data. A backup stores none.
+    pub level: Option<i16>,
     pub new_level: i16,
     pub objects: Vec<CheckedObject>,
     pub warnings: Vec<String>,
@@ -123,7 +123,7 @@ async fn check(stored: Stored) -> Result<Report, Error> {
     }
     objects.sort_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
     Ok(Report {
-        level,
+        level: stored.image.cluster_id().map(|_| level),
         new_level: LEVEL_SUPPORTED,
         objects,
         warnings: stored.warnings.clone(),

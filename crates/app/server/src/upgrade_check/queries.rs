@@ -69,6 +69,11 @@ impl<'a> Queries<'a> {
         };
         Some(checked.unwrap_or_else(|error| match error.kind {
             ErrorKind::Unavailable => (Verdict::NotChecked, error.message),
+            // The check has every right, but no connections for `read_parquet`.
+            ErrorKind::Unauthorized => {
+                let reason = "its SQL reads the files of a connection";
+                (Verdict::NotChecked, reason.to_owned())
+            }
             _ => (Verdict::Stops, format!("its SQL does not plan: {error}")),
         }))
     }
