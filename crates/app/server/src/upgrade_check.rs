@@ -52,8 +52,8 @@ pub struct CheckedObject {
 
 #[derive(Debug)]
 pub struct Report {
-    /// Feature level of the data. A backup stores none.
-    pub level: Option<i16>,
+    /// Feature level of the data.
+    pub level: i16,
     pub new_level: i16,
     pub objects: Vec<CheckedObject>,
     pub warnings: Vec<String>,
@@ -91,12 +91,6 @@ pub async fn of_bucket(
 }
 
 async fn check(stored: Stored) -> Result<Report, Error> {
-    let level = stored.image.feature_level();
-    if level > LEVEL_SUPPORTED {
-        return Err(refused(format!(
-            "the data has feature level {level}, but this version supports up to {LEVEL_SUPPORTED}; use the newer version that wrote it"
-        )));
-    }
     let kinds = crate::kinds::registry();
     #[cfg(feature = "sql")]
     let queries = queries::Queries::new(&stored)?;
@@ -123,7 +117,7 @@ async fn check(stored: Stored) -> Result<Report, Error> {
     }
     objects.sort_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
     Ok(Report {
-        level: stored.image.cluster_id().map(|_| level),
+        level: stored.level,
         new_level: LEVEL_SUPPORTED,
         objects,
         warnings: stored.warnings.clone(),

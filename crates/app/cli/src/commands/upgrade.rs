@@ -78,12 +78,10 @@ fn show(output: Format, report: &Report) -> Result<(), Error> {
     let Report {
         level, new_level, ..
     } = report;
-    let sentence = match level {
-        None => format!("a restored cluster has feature level {new_level}"),
-        Some(level) if level == new_level => format!("feature level {level}, which stays"),
-        Some(level) => {
-            format!("feature level {level}, and {new_level} when all nodes run this version")
-        }
+    let sentence = if level == new_level {
+        format!("feature level {level}, which stays")
+    } else {
+        format!("feature level {level}, and {new_level} when all nodes run this version")
     };
     let levels = json!({"feature_level": level, "new_feature_level": new_level});
     print_result(output, &sentence, &levels)?;

@@ -9,8 +9,9 @@ use millstream_runtime::{LOCK_FILE, Runtime};
 use millstream_storage::{ClosedPartition, folder_name, topic_of};
 use millstream_task::Error;
 use millstream_telemetry::Metrics;
-use millstream_tier::{Checkpoint, Config as TierConfig, Tier, TierStore};
+use millstream_tier::{Checkpoint, Config as TierConfig, Error as TierError, Tier, TierStore};
 use millstream_types::{ErrorKind, FolderIdentity, PartitionIndex, TopicPartition};
+use millstream_upgrade::{LEVEL_OF_0_4, LEVEL_SUPPORTED};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -23,6 +24,7 @@ type Visit<'a> = &'a mut dyn FnMut(&Batch) -> Result<(), Error>;
 pub struct Stored {
     pub runtime: Runtime,
     pub image: Arc<Image>,
+    pub level: i16,
     pub warnings: Vec<String>,
     logs: Logs,
 }
@@ -70,9 +72,18 @@ impl Stored {
                 data.display()
             )));
         }
+        let image = metadata.image().map_err(refused)?;
+        let level = image.feature_level();
+        if level > LEVEL_SUPPORTED {
+            return Err(refused(format!(
+                "{} has feature level {level}, but this version supports up to {LEVEL_SUPPORTED}; start the newer version",
+                data.display()
+            )));
+        }
         Ok(Self {
             runtime: runtime.clone(),
-            image: Arc::new(metadata.image().map_err(refused)?),
+            image: Arc::new(image),
+            level,
             warnings: Vec::new(),
             logs: Logs::Folders {
                 folders: folders.to_vec(),
@@ -112,11 +123,18 @@ impl Stored {
         })?;
         let mut image = Image::default();
         image.replay_all(&records).map_err(refused)?;
+        check_copies(&tier, &checkpoint, &image)
+            .await
+            .map_err(tier_error)?;
+        // A checkpoint stores its level only as its format.
+        let mut levels = LEVEL_OF_0_4..LEVEL_SUPPORTED;
+        let level = levels.find(|level| Checkpoint::format_at(*level) >= checkpoint.format);
         let skipped = newest.damaged.iter();
         let skipped = skipped.map(|error| format!("an older checkpoint is used: {error}"));
         Ok(Self {
             runtime: runtime.clone(),
             image: Arc::new(image),
+            level: level.unwrap_or(LEVEL_SUPPORTED),
             warnings: skipped.collect(),
             logs: Logs::Backup(tier, checkpoint),
         })
@@ -166,6 +184,19 @@ impl Stored {
             }
         }
     }
+}
+
+/// Checks that the bucket has the objects that a restore downloads.
+async fn check_copies(tier: &Tier, last: &Checkpoint, image: &Image) -> Result<(), TierError> {
+    for saved in &last.partitions {
+        let id = saved.cut.partition;
+        let manifest = tier.restorable(&saved.topic, id, Some(last)).await?;
+        let topic = image.topic(id.topic);
+        if topic.is_some_and(|topic| !topic.config.remote_storage_enable) {
+            tier.check_objects(&manifest).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn read_folder(runtime: &Runtime, folder: &Path, visit: Visit<'_>) -> Result<(), Error> {
