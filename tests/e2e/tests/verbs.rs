@@ -103,6 +103,7 @@ fn every_command_and_option_is_run() {
                 deployments::failures(shell);
             });
             machine::logs(&line, &second);
+            machine::upgrade(&line, &of("upgraded"));
             let files = of("links");
             let readable = format!("connector.folders={}", files.display());
             with_node(

@@ -83,7 +83,7 @@ fn replace_in_frames(bytes: &mut Vec<u8>, old: &str, new: &str) {
 }
 
 /// Writes the checksums of all frames.
-fn mend_frames(bytes: &mut [u8]) {
+pub fn mend_frames(bytes: &mut [u8]) {
     let mut at = HEADER_LEN;
     while at < bytes.len() {
         let len = u32::from_be_bytes(bytes[at..at + 4].try_into().unwrap());

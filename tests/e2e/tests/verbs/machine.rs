@@ -350,6 +350,25 @@ pub fn logs(line: &CommandLine, folder: &Path) {
     shell.ok(&["log", "repair", &data, "--yes"]);
 }
 
+/// Checks the folder and the backup of a stopped node for an upgrade.
+pub fn upgrade(line: &CommandLine, folder: &Path) {
+    let bucket = folder.join("bucket").display().to_string();
+    let settings = [&format!("tier.url={bucket}"), "tier.backup.enable=true"];
+    super::with_node(line, folder, &settings, |shell| {
+        shell.ok(&["sql", "CREATE VIEW one AS SELECT 1 AS n"]);
+        shell.ok(&["tier", "backup"]);
+    });
+    let shell = Shell::new(line, folder, "127.0.0.1:1");
+    let data = folder.join("data").display().to_string();
+    let config = shell.file("store.toml", "\"tier.store.region\" = \"eu-west-1\"\n");
+    let set = "tier.store.region=eu-west-2";
+    let of_bucket = ["--url", &bucket, "--config", &config, "--set", set];
+    for source in [&[data.as_str()][..], &of_bucket] {
+        let rows = shell.rows(&[&["upgrade", "check"], source].concat());
+        assert_eq!(rows[1]["name"], "one", "{rows:?}");
+    }
+}
+
 /// Checks that `help` prints the same text for every command as its `--help` option.
 pub fn help_command_matches_help_option(line: &CommandLine) {
     for (verb, text) in line.helps() {
