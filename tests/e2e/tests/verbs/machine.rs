@@ -353,7 +353,8 @@ pub fn logs(line: &CommandLine, folder: &Path) {
 /// Checks the folder and the backup of a stopped node for an upgrade.
 pub fn upgrade(line: &CommandLine, folder: &Path) {
     let bucket = folder.join("bucket").display().to_string();
-    let settings = [&format!("tier.url={bucket}"), "tier.backup.enable=true"];
+    let url = format!("tier.url={bucket}");
+    let settings = ["tier.backup.enable=true", &url];
     super::with_node(line, folder, &settings, |shell| {
         shell.ok(&["sql", "CREATE VIEW one AS SELECT 1 AS n"]);
         shell.ok(&["tier", "backup"]);
