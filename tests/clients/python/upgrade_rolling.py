@@ -129,7 +129,7 @@ def check(moment):
         assert_equal(f"{moment}: the function", map(json.loads, NODES[0].run("topic consume counts").splitlines()), counts)
         with psycopg.connect(OPTIONS["database"], row_factory=psycopg.rows.dict_row) as database:
             assert_equal(f"{moment}: the sink's events", database.execute("SELECT id, who, amount FROM events"), LOAD.rows)
-            assert_equal(f"{moment}: the sink's totals", database.execute("SELECT who, n, amount::bigint FROM totals"), totals)
+            assert_equal(f"{moment}: the sink's totals", database.execute("SELECT who, n, amount FROM totals"), totals)
         NODES[0].run("topic empty events --yes")
     ids = NODES[0].changelog_ids()
     for name in VIEWS:
@@ -145,7 +145,7 @@ def check_mixed(moment):
 
 
 def define(node, name, aggregate, source="orders", verb="CREATE OR REPLACE"):
-    node.run("sql -c", f"{verb} MATERIALIZED VIEW {name} AS SELECT who, count(*) AS n, {aggregate}(amount) AS amount FROM {source} GROUP BY who")
+    node.run("sql -c", f"{verb} MATERIALIZED VIEW {name} AS SELECT who, count(*) AS n, {aggregate}(amount)::bigint AS amount FROM {source} GROUP BY who")
     VIEWS[name] = aggregate
 
 
