@@ -198,8 +198,8 @@ def give_all_work_to(target):
             break
         # The deployments of a stopped node go to the node that has the fewest.
         restart(target)
-        now = owners()
-        restart(collections.Counter(now[name] for name in pending).most_common(1)[0][0])
+        if others := [node for name, node in owners().items() if name in pending and node is not target]:
+            restart(max(others, key=others.count))
     assert not pending, f"{pending} have not moved"
     for _ in range(MOVES_MAX):
         if (node := controller()) is target:
