@@ -204,7 +204,8 @@ def give_all_work_to(target):
     for _ in range(MOVES_MAX):
         if (node := controller()) is target:
             return check_mixed("with a new controller")
-        restart(node)
+        # After a kill, the node with the lowest id is the first to start an election.
+        restart(node, end=Node.kill)
     raise AssertionError("the node has not become the controller")
 
 

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 /// The tables of a state, with their operators, keys and values.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StateLayout {
+    /// Readable description, which the changelog stores.
     pub text: String,
     /// Hash of the text and of the statement at which the state began.
     pub id: u64,
@@ -31,11 +32,15 @@ pub struct StateLayout {
 /// The records of a changelog that identify its state.
 #[derive(Debug, Clone, Default)]
 pub struct StoredState {
+    /// [`StatefulPlan::fingerprint`] of the plan that began the state.
     pub fingerprint: String,
+    /// [`StatefulPlan::definition`] of that plan.
     pub definition: String,
     /// `None` if no checkpoint has named a layout.
     pub layout_id: Option<u64>,
+    /// Text of the layout that `layout_id` names.
     pub layout: Option<String>,
+    /// Number of rows on which the query failed at the last commit.
     pub failed_rows: u64,
 }
 
@@ -43,6 +48,7 @@ pub struct StoredState {
 pub enum Fate {
     /// A user's statement has asked for a new state, so the old one is deleted.
     Replaced,
+    /// Steps give it the layout of the plan, once all nodes are upgraded.
     Converted(Conversion),
     /// The deployment fails, and keeps its state and its results.
     Stops,
