@@ -12,7 +12,7 @@ mod queries;
 mod stored;
 
 use millstream_metadata::DeploymentKey;
-use millstream_metadata::deployments::has_tasks;
+use millstream_metadata::deployments::{DOCUMENT_PREFIX, has_tasks};
 use millstream_runtime::Runtime;
 use millstream_task::object::Registry;
 use millstream_task::{Deployment, Error};
@@ -98,7 +98,9 @@ async fn check(stored: Stored) -> Result<Report, Error> {
     for (key, object) in stored.image.deployments().iter() {
         let converted = convert_stored(&key.kind, &object.value);
         let value = converted.as_ref().unwrap_or(&*object.value);
-        let (kind, found) = check_spec(&kinds, key, value);
+        let Some((kind, found)) = check_spec(&kinds, key, value) else {
+            continue;
+        };
         #[cfg(feature = "sql")]
         let found = match found {
             (Verdict::Stops, _) => found,
@@ -124,12 +126,16 @@ async fn check(stored: Stored) -> Result<Report, Error> {
     })
 }
 
-/// Parses the stored value of an object. Also returns the noun of its kind.
-fn check_spec(kinds: &Registry, key: &DeploymentKey, value: &Value) -> (String, Finding) {
+/// Parses the stored value of an object. Also returns the noun of its kind. Returns `None` for
+/// the node's own notes, such as the members of a project, which are no objects.
+fn check_spec(kinds: &Registry, key: &DeploymentKey, value: &Value) -> Option<(String, Finding)> {
     let spec = value.get("spec").unwrap_or(value);
     let Some(kind) = kinds.of_stored(&key.kind, spec) else {
+        if key.kind.starts_with(DOCUMENT_PREFIX) {
+            return None;
+        }
         let reason = "this build has no objects of this kind".to_owned();
-        return (key.kind.clone(), (Verdict::Stops, reason));
+        return Some((key.kind.clone(), (Verdict::Stops, reason)));
     };
     let mut parsed = kind.kind.check(spec);
     if has_tasks(&key.kind)
@@ -148,7 +154,7 @@ fn check_spec(kinds: &Registry, key: &DeploymentKey, value: &Value) -> (String, 
             (Verdict::Stops, reason.to_owned())
         }
     };
-    (kind.about.noun.to_owned(), (verdict, reason))
+    Some((kind.about.noun.to_owned(), (verdict, reason)))
 }
 
 fn refused(message: impl ToString) -> Error {

@@ -91,7 +91,7 @@ fn the_archive_of_0_3_is_refused() {
 }
 
 fn sql(node: &Node, statement: &str) -> String {
-    node.ok(&["sql", "-o", "csv", statement])
+    node.ok(&["sql", "-o", "csv", "-c", statement])
 }
 
 fn node_with_view() -> Node {
@@ -140,7 +140,7 @@ fn a_view_that_would_stop_is_named_and_then_stops_with_its_state() {
         let row: Value = serde_json::from_str(&row).unwrap();
         (row["state"] == json!("failed")).then_some(())
     });
-    let answer = node.run(&["sql", "-o", "csv", "SELECT m FROM lowest"]);
+    let answer = node.run(&["sql", "-o", "csv", "-c", "SELECT m FROM lowest"]);
     assert_eq!(str::from_utf8(&answer.stdout).unwrap(), "m\n2\n");
     let warning = str::from_utf8(&answer.stderr).unwrap();
     assert_contains(warning, &["warning", "lowest", "out of date"]);
@@ -150,7 +150,7 @@ fn a_view_that_would_stop_is_named_and_then_stops_with_its_state() {
     assert_eq!(check(&node.data(), ".").verdict("lowest"), fits);
     node.restart();
     eventually("the view continues", WAIT, || {
-        let query = ["sql", "-o", "csv", "SELECT m FROM lowest ORDER BY k"];
+        let query = ["sql", "-o", "csv", "-c", "SELECT m FROM lowest ORDER BY k"];
         (node.run_if_alive(&query)? == "m\n2\n7\n").then_some(())
     });
 }
