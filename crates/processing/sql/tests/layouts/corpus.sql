@@ -27,7 +27,12 @@ CREATE TABLE "shop.public.orders" (id bigint PRIMARY KEY, customer_id bigint, am
 CREATE TABLE "shop.shop.orders" (id text PRIMARY KEY, document jsonb);
 
 -- == docs/guides/dead-letters.md
-CREATE TABLE orders;
+CREATE TABLE orders (_value jsonb);
+
+-- == docs/guides/streams.md
+CREATE TABLE customers (city text);
 
 -- == docs/guides/teams.md
 CREATE TABLE shop.large (id bigint);
+
+-- == crates/processing/sql/tests/layouts/more.sql

@@ -7,8 +7,8 @@ use millstream_record::Columns;
 use millstream_runtime::{Claimant, Publish};
 use millstream_schema::{SchemaType, value_subject};
 use millstream_sql::{
-    Access, Command, CreateTable, Error, Meaning, Purpose, Request, Right, SavedViews, Session,
-    SqlFunction, SqlFunctions, StreamKind, SystemTable, table_schema,
+    Access, Command, CreateTable, Error, Meaning, OnExisting, Purpose, Request, Right, SavedViews,
+    Session, SqlFunction, SqlFunctions, StreamKind, SystemTable, table_schema,
 };
 use millstream_task::{
     CallSite, Deployment, Error as TaskError, FunctionReference, FunctionRunner, FunctionUse, Kind,
@@ -146,6 +146,8 @@ impl Catalog {
                 let mut views = self.saved.views.lock();
                 views.insert(view.name, (view.query, self.meaning));
             }
+            Command::CreateFunction(function, OnExisting::Keep)
+                if self.saved.functions.lock().contains_key(&function.name) => {}
             Command::CreateFunction(function, _) => {
                 let mut stored = json!(function);
                 if let Some(body) = stored.get_mut("sql") {

@@ -38,12 +38,12 @@ pub fn scripts() -> BTreeMap<String, Vec<String>> {
     scripts
 }
 
-/// Returns whether a statement creates a stream or a materialized view.
+/// Returns whether a statement creates a stream or a materialized view, and is more than its keywords.
 pub fn is_continuous(sql: &str) -> bool {
     let upper = sql.to_uppercase();
     let words = upper.split_whitespace();
     let words = Vec::from_iter(words.filter(|word| !["OR", "REPLACE"].contains(word)));
-    matches!(words[..], ["CREATE", "STREAM" | "MATERIALIZED", ..]) && words.contains(&"AS")
+    matches!(words[..], ["CREATE", "STREAM" | "MATERIALIZED", ..]) && words.len() > 3
 }
 
 fn of_file(name: &str) -> Vec<String> {
@@ -80,7 +80,7 @@ fn of_guide(text: &str) -> Vec<String> {
     while let Some(at) = rest.find("CREATE ") {
         let (before, from) = rest.split_at(at);
         let ends: &[&str] = match before.trim_end().chars().last() {
-            Some('\'') => &["'"],
+            Some('\'') if before.trim_end().ends_with(" '") => &["'"],
             Some('`') => &["`"],
             _ => &["\"\n", "\" ", "\n```", "\nEND\n", "\nEOF\n"],
         };
