@@ -22,7 +22,7 @@ BINARIES = {kind: OPTIONS[kind] for kind in ["old", "new"]}
 GUEST = pathlib.Path(__file__).resolve().parents[2] / "guests/conformance/conformance.wasm"
 TOKEN = subprocess.check_output([BINARIES["old"], "cluster", "join-token", "--new"], text=True).strip()
 JOIN = [f"cluster.join={','.join(own[-1] for own in OPTIONS['addresses'])}", f"cluster.join.token={TOKEN}"]
-SETTINGS = [*JOIN, "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3"]
+SETTINGS = [*JOIN, "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3", "task.commit.interval.ms=500"]
 NODES = [Node(f"{OPTIONS['folder']}/{at}", own, [*SETTINGS, f"cluster.listener={own[-1]}"]) for at, own in enumerate(OPTIONS["addresses"])]
 CLIENT = {"bootstrap.servers": ",".join(node.kafka for node in NODES), "log_level": 0}
 PARTITIONS = 3
