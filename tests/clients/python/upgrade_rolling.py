@@ -212,7 +212,7 @@ def give_all_work_to(target):
 def assert_refused(node):
     node.stop()
     node.start(BINARIES["old"])
-    assert node.process.wait(PATIENCE_SECONDS) == 1 and "feature level" in node.log(), node.log()
+    assert node.process.wait(PATIENCE_SECONDS) == 1 and "start the newer version" in node.log(), node.log()
     report(refusal=node.log().splitlines()[-1])
     node.start(BINARIES["new"])
     until_safe()
