@@ -356,6 +356,7 @@ pub fn upgrade(line: &CommandLine, folder: &Path) {
     let url = format!("tier.url={bucket}");
     let settings = ["tier.backup.enable=true", &url];
     super::with_node(line, folder, &settings, |shell| {
+        shell.ok(&["topic", "create", "first"]);
         shell.ok(&["sql", "-c", "CREATE VIEW one AS SELECT 1 AS n"]);
         shell.ok(&["tier", "backup"]);
     });
