@@ -70,7 +70,8 @@ def node_with_id(wanted):
 
 
 def status():
-    return [json.loads(line) for line in NODES[0].attempt("cluster", "status", "-o", "json").stdout.splitlines()]
+    observer = next(node for node in NODES if node.process.poll() is None)
+    return [json.loads(line) for line in observer.attempt("cluster", "status", "-o", "json").stdout.splitlines()]
 
 
 def until_safe():
@@ -101,6 +102,12 @@ def owners():
 
 def controller():
     return node_with_id(until("there is a controller", lambda: [row["node"] for row in status() if row["controller"]])[0])
+
+
+def depose(node):
+    """Kills the controller and waits for its successor. The node with the lowest id is the first to start an election."""
+    node.kill()
+    until("another node is the controller", lambda: controller() is not node)
 
 
 def expected_rows(aggregate):
@@ -204,8 +211,7 @@ def give_all_work_to(target):
     for _ in range(MOVES_MAX):
         if (node := controller()) is target:
             return check_mixed("with a new controller")
-        # After a kill, the node with the lowest id is the first to start an election.
-        restart(node, end=Node.kill)
+        restart(node, end=depose)
     raise AssertionError("the node has not become the controller")
 
 
