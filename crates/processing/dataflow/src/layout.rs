@@ -106,8 +106,9 @@ impl Writer {
                 self.expiring(&rows, &latest.rows, &latest.expiry);
                 latest.table
             }
-            Operator::Values(_, table) => {
+            Operator::Values(constants, table) => {
                 self.text += &format!("table {table}: values v1\n");
+                self.item("emits", rows::constants(constants));
                 *table
             }
             Operator::Union => return Rows::union(inputs),

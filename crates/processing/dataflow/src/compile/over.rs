@@ -7,7 +7,7 @@ use crate::codec::Codec;
 use crate::expiry::Expiry;
 use crate::operator::batch_aggregate::BatchAggregate;
 use crate::operator::over::{Over, Pruning, Reach};
-use crate::operator::window_function::{Fold, Ranking, Running, WindowFunction};
+use crate::operator::window_function::{Fold, FramedCall, Ranking, Running, WindowFunction};
 use crate::operator::{Grouping, Operator};
 use arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};
@@ -148,7 +148,16 @@ impl Compiler<'_> {
                     true,
                 )?))
             }
-            _ => return Ok(WindowFunction::Framed(function, codec)),
+            (name, _) => {
+                let call = FramedCall {
+                    name: name.to_owned(),
+                    arguments,
+                    filter,
+                    ignores_nulls: params.null_treatment == Some(NullTreatment::IgnoreNulls),
+                    is_distinct: params.distinct,
+                };
+                return Ok(WindowFunction::Framed(function, codec, call));
+            }
         };
         Ok(WindowFunction::Running(Box::new(Running {
             fold,

@@ -4,10 +4,6 @@ use super::rows::{Rows, flags, types};
 use crate::operator::accumulator::{Accumulator, Function};
 use crate::operator::batch_aggregate::BatchAggregate;
 use crate::operator::window_function::{Fold, Ranking, WindowFunction};
-use datafusion::physical_expr::window::{
-    PlainAggregateWindowExpr, SlidingAggregateWindowExpr, StandardWindowExpr, WindowExpr,
-};
-use datafusion::physical_plan::windows::WindowUDFExpr;
 
 pub(super) fn accumulator(accumulator: &Accumulator, rows: &Rows) -> String {
     let arguments = rows.project(&accumulator.arguments);
@@ -43,10 +39,18 @@ pub(super) fn accumulator(accumulator: &Accumulator, rows: &Rows) -> String {
 pub(super) fn window(function: &WindowFunction, rows: &Rows) -> String {
     let running = match function {
         WindowFunction::Ranking(it) => return ranking(*it).to_owned(),
-        WindowFunction::Framed(function, codec) => {
-            let arguments = rows.all(&function.expressions());
-            let name = framed(function.as_ref()).unwrap_or_default();
-            return format!("{name}[{}]({arguments})", types(codec));
+        WindowFunction::Framed(_, codec, call) => {
+            let arguments = rows.all(&call.arguments);
+            return flags([
+                (
+                    &format!("{}[{}]({arguments})", call.name, types(codec)),
+                    true,
+                ),
+                ("distinct", call.is_distinct),
+                ("without nulls", call.ignores_nulls),
+                ("where", call.filter.is_some()),
+                (&rows.all(&call.filter), call.filter.is_some()),
+            ]);
         }
         WindowFunction::Running(running) => running,
     };
@@ -82,18 +86,4 @@ fn batch(aggregate: &BatchAggregate) -> String {
         (function.fun().name(), true),
     ];
     format!("{}[{}]", flags(name), types(&aggregate.cells))
-}
-
-fn framed(function: &dyn WindowExpr) -> Option<&str> {
-    let any = function.as_any();
-    if let Some(plain) = any.downcast_ref::<PlainAggregateWindowExpr>() {
-        return Some(plain.get_aggregate_expr().fun().name());
-    }
-    if let Some(sliding) = any.downcast_ref::<SlidingAggregateWindowExpr>() {
-        return Some(sliding.get_aggregate_expr().fun().name());
-    }
-    let inner = any
-        .downcast_ref::<StandardWindowExpr>()?
-        .get_standard_func_expr();
-    Some(inner.as_any().downcast_ref::<WindowUDFExpr>()?.fun().name())
 }

@@ -2,16 +2,20 @@
 //! DataFusion change between their versions.
 
 use crate::codec::Codec;
-use crate::delta::Expression;
+use crate::delta::{Delta, Expression};
 use crate::expiry::Expiry;
 use crate::operator::unnest::Unnest;
+use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use datafusion::common::ScalarValue;
+use datafusion::logical_expr::ScalarUDF;
 use datafusion::physical_expr::expressions::{
     BinaryExpr, CaseExpr, CastExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, LikeExpr,
     Literal, NegativeExpr, NotExpr, TryCastExpr,
 };
 use datafusion::physical_expr::{ScalarFunctionExpr, split_conjunction};
+use millstream_sql_dialect::function_parameters;
+use millstream_sql_dialect::windows::HopStarts;
 use millstream_upgrade::state::digest;
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -137,7 +141,7 @@ fn operation(expression: &Expression) -> String {
         return binary.op().to_string().to_lowercase();
     }
     if let Some(function) = expression.downcast_ref::<ScalarFunctionExpr>() {
-        return function.name().to_owned();
+        return function_name(function.fun());
     }
     if let Some(cast) = expression.downcast_ref::<CastExpr>() {
         return type_name(cast.cast_type());
@@ -160,6 +164,32 @@ fn operation(expression: &Expression) -> String {
         ("is not null", expression.is::<IsNotNullExpr>()),
         ("-", expression.is::<NegativeExpr>()),
     ])
+}
+
+/// Returns the name of a function, with the parameters that the planner has built into it.
+fn function_name(function: &ScalarUDF) -> String {
+    let mut parameters = function_parameters(function);
+    if let Some(hop) = function.inner().downcast_ref::<HopStarts>() {
+        parameters.push(format!("{} ms by {} ms", hop.size_ms, hop.slide_ms));
+    }
+    if parameters.iter().all(String::is_empty) {
+        return function.name().to_owned();
+    }
+    let word = |text: &String| match text.parse() {
+        Ok(data_type) => type_name(&data_type),
+        Err(_) if text.is_empty() => "_".to_owned(),
+        Err(_) => text.replace('\n', "\\n"),
+    };
+    let words = Vec::from_iter(parameters.iter().map(word));
+    format!("{}[{}]", function.name(), words.join(" "))
+}
+
+/// Returns the rows of `VALUES`.
+pub(super) fn constants(rows: &Delta) -> String {
+    let cell = |column: &ArrayRef, row| ScalarValue::try_from_array(column, row).ok();
+    let cells = |row| rows.columns().iter().filter_map(move |it| cell(it, row));
+    let row = |row| call("", cells(row).map(|it| value(&it)));
+    shortened(list((0..rows.len()).map(row)))
 }
 
 pub(super) fn value(value: &ScalarValue) -> String {

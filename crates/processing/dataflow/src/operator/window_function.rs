@@ -32,7 +32,7 @@ impl Ranking {
 
 pub enum WindowFunction {
     /// Any function, evaluated by the batch engine. The cell is the result.
-    Framed(Arc<dyn WindowExpr>, Codec),
+    Framed(Arc<dyn WindowExpr>, Codec, FramedCall),
     /// Continues from the previous row. The cell is the rank and the position.
     Ranking(Ranking),
     /// Continues from the previous row.
@@ -40,6 +40,15 @@ pub enum WindowFunction {
 }
 
 /// An aggregate over all rows up to the current one.
+/// The parts of a call that DataFusion's window expression does not show.
+pub struct FramedCall {
+    pub name: String,
+    pub arguments: Vec<Expression>,
+    pub filter: Option<Expression>,
+    pub ignores_nulls: bool,
+    pub is_distinct: bool,
+}
+
 pub struct Running {
     pub fold: Fold,
     pub arguments: Vec<Expression>,
@@ -73,7 +82,7 @@ impl WindowFunction {
     /// Returns the cells of the affected rows. `previous` is the cell of the row before them.
     pub(super) fn cells(&self, slice: &Slice<'_>, previous: &[u8]) -> Result<Vec<Blob>> {
         match self {
-            Self::Framed(function, codec) => {
+            Self::Framed(function, codec, _) => {
                 let results = codec.encode(&[function.evaluate(&slice.rows.rows)?])?;
                 Ok(slice
                     .affected
@@ -101,7 +110,7 @@ impl WindowFunction {
 
     pub(super) fn results(&self, cells: &[&[u8]]) -> Result<ArrayRef> {
         match self {
-            Self::Framed(_, codec) => Ok(codec.decode(cells.iter().copied())?.swap_remove(0)),
+            Self::Framed(_, codec, _) => Ok(codec.decode(cells.iter().copied())?.swap_remove(0)),
             Self::Ranking(_) => Ok(Arc::new(Int64Array::from_iter_values(
                 cells.iter().map(|cell| number(cell)),
             ))),

@@ -51,7 +51,7 @@ pub(super) fn plan(call: Call) -> Result<LogicalPlan> {
 /// Returns the starts of all windows that contain a time.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct HopStarts {
-    slide_ms: i64,
+    pub slide_ms: i64,
     pub size_ms: i64,
     signature: Signature,
 }
