@@ -42,7 +42,7 @@ fn the_cluster_is_formed_once() {
     let again = form_cluster(&image, second).unwrap();
     assert_eq!(
         (again.answer, again.records.len(), image.feature_level()),
-        (first, 0, 2)
+        (first, 0, crate::features::LEVEL_SUPPORTED)
     );
 }
 

@@ -5,13 +5,14 @@ use crate::deployments::{VALUE_LEN_MAX, put};
 use crate::features::{LEVEL_OF_0_4, LEVEL_SUPPORTED, raise};
 use crate::restore::{Begin, Restore, begin};
 use crate::{Decision, DeploymentRecord, Image, Record};
+use millstream_types::ClusterId;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 fn at_level(feature_level: i16) -> Image {
     let mut image = one_broker();
     let level = Record::Cluster {
-        cluster_id: image.cluster_id().unwrap(),
+        cluster_id: ClusterId::ZERO,
         feature_level,
     };
     image.replay(&level).unwrap();

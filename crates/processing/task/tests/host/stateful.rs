@@ -45,8 +45,11 @@ struct Counter {
 #[async_trait]
 impl StatefulOperator for Counter {
     fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
-        self.counts
-            .insert(text(Some(key)), text(value).parse().unwrap());
+        let key = text(Some(key));
+        match value {
+            Some(_) => self.counts.insert(key, text(value).parse().unwrap()),
+            None => self.counts.remove(&key),
+        };
         self.commit();
         Ok(())
     }
