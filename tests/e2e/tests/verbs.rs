@@ -106,12 +106,8 @@ fn every_command_and_option_is_run() {
             machine::upgrade(&line, &of("upgraded"));
             let files = of("links");
             let readable = format!("connector.folders={}", files.display());
-            with_node(
-                &line,
-                &files,
-                &["super.users=User:ANONYMOUS", &readable],
-                links::all,
-            );
+            let settings = ["super.users=User:ANONYMOUS", &readable];
+            with_node(&line, &files, &settings, links::all);
         });
         scope.spawn(|| {
             repairs::all(&line);

@@ -91,10 +91,8 @@ async fn start(
     };
     if let Some(run) = running {
         plan::check_rights(&caller, &run.scope, &run.request())?;
-        let is_blocked = run
-            .left(&services)
-            .await?
-            .is_some_and(|left| left.is_blocked);
+        let left = run.left(&services).await?;
+        let is_blocked = left.is_some_and(|left| left.is_blocked);
         if !is_blocked || run.phase != Phase::Replay {
             return Err(conflict(&root, "it is being reprocessed already").into());
         }

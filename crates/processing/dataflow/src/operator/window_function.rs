@@ -39,7 +39,6 @@ pub enum WindowFunction {
     Running(Box<Running>),
 }
 
-/// An aggregate over all rows up to the current one.
 /// The parts of a call that DataFusion's window expression does not show.
 pub struct FramedCall {
     pub name: String,
@@ -49,6 +48,7 @@ pub struct FramedCall {
     pub is_distinct: bool,
 }
 
+/// An aggregate over all rows up to the current one.
 pub struct Running {
     pub fold: Fold,
     pub arguments: Vec<Expression>,
