@@ -428,7 +428,9 @@ fn totals_survive_renamed_columns_an_emptied_input_and_a_kill() {
     replace(&node, "b", "a");
     check(&node, "b, a", ["1,30,2", "2,,1"]);
     node.ok(&["stream", "pause", "plain"]);
+    assert_eq!(Shop(&node).rows("SELECT b FROM plain WHERE k = 1"), ["30"]);
     replace(&node, "c", "d");
+    Shop(&node).refuses("SELECT c FROM plain", "millstream stream resume plain");
     replace(&node, "total", "orders");
     node.ok(&["stream", "resume", "plain"]);
     node.kill_and_restart();

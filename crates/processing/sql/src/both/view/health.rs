@@ -50,6 +50,8 @@ enum Failure {
     Partial,
     /// The rows do not have the new names of their columns yet.
     OldNames,
+    /// They do not get them before the view is resumed.
+    PausedRename,
     /// The task runs, but the query fails on this number of rows.
     Rows(u64),
     /// Neither the owner nor the last checkpoint is available.
@@ -203,6 +205,9 @@ impl Context {
             return Err(Failure::Partial);
         }
         if stored.state == DeploymentState::Paused {
+            if spec.is_renamed() && has_old_names(host, stored, spec).await {
+                return Err(Failure::PausedRename);
+            }
             return Ok(Some(Staleness::Paused));
         }
         let Some(status) = host.cluster_status_of(&stored.key).await else {
@@ -280,6 +285,12 @@ impl Failure {
                 "the materialized view {name:?} has no result yet, because {cause} is still being computed; \
                  run the query again when `millstream stream describe {view}` shows no lag"
             )),
+            Self::PausedRename => Error::Invalid {
+                reason: format!(
+                    "the materialized view {name:?} has no result, because {cause} is paused and its rows still have the old names of its columns; \
+                     run `millstream stream resume {view}`"
+                ),
+            },
             Self::Unknown(error) => unavailable(format!(
                 "the materialized view {name:?} may be incomplete, because {cause} is not running and its state can't be read: {error}. \
                  Run the query again, or `millstream stream pause {view}` to read the last rows"
@@ -332,6 +343,17 @@ impl Staleness {
         };
         format!("the materialized view {name:?} {OUT_OF_DATE}, because {cause} {why}")
     }
+}
+
+/// Returns whether the last commit of a paused view has written other names than those of its spec.
+async fn has_old_names(host: &Host, stored: &Deployment, spec: &StreamSpec) -> bool {
+    let Some(mut status) = host.cluster_status_of(&stored.key).await else {
+        return false;
+    };
+    // Without the status of a run, the answer comes from the checkpoint.
+    status.query = None;
+    let missing = host.missing_rows(&status).await;
+    missing.is_ok_and(|missing| missing.names_id.is_some_and(|id| id != spec.names_id()))
 }
 
 /// Returns the error of a view that is being computed and whose query can't replace its rows.
