@@ -22,6 +22,8 @@ use tokio_rustls::server::TlsStream;
 const PIPELINED_MAX: usize = 64;
 /// Maximum duration of a TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
+/// Longest wait for the next request on a connection that the node will not serve.
+const DISMISSAL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Stream of a new connection.
 pub enum Incoming {
@@ -51,7 +53,14 @@ impl Connection {
         let ended = match (incoming, self.config.tls.clone()) {
             (Incoming::Socket(Socket::Tcp(mut stream)), None) => {
                 let _ = stream.set_nodelay(true);
-                self.serve(&mut stream).await
+                let ended = self.serve(&mut stream).await;
+                if matches!(ended, Err(Error::Dismissed)) {
+                    // A socket with an unread request is reset, and clients then try again. franz-go
+                    // takes an orderly end of a new connection for missing TLS, and fails its records.
+                    let mut wait = Idle::new(Some(DISMISSAL_WAIT_MAX));
+                    let _ = Box::pin(wait.limit(stream.peek(&mut [0]))).await;
+                }
+                ended
             }
             // The futures are boxed so that connections without TLS do not reserve memory for them.
             (Incoming::Socket(Socket::Tcp(stream)), Some(tls)) => {
