@@ -15,7 +15,7 @@ Never edit an entry: clusters have stored it. docs/internals/add-an-upgrade-step
 const SEPARATOR: &str = "\n== ";
 const NOT_PLANNED: &str = "not planned: ";
 
-/// What a start makes of each statement, by its source, its version of meaning and its text.
+/// The planned form of each statement, by its source, its version of meaning and its text.
 type Entries = BTreeMap<String, String>;
 
 fn one_line(text: &str) -> String {
