@@ -6,29 +6,33 @@ use crate::name::{Range, prefix};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use millstream_connect::OperatorError;
-use millstream_runtime::{Disk, OpenMode};
+use millstream_runtime::Disk;
+use millstream_store::Folder;
 use millstream_types::ErrorKind;
 use object_store::path::{Path, PathPart};
-use object_store::{GetOptions, PutMode, PutOptions, PutPayload};
+use object_store::{GetOptions, PutMode};
 use std::sync::Arc;
 
 /// An open destination.
 pub(crate) struct Destination {
     bucket: Bucket,
-    disk: Arc<dyn Disk>,
+    /// Set if the destination is a local folder. It does all writes then.
+    local: Option<Folder>,
 }
 
 impl Destination {
     /// Opens the destination. A missing folder is created.
     pub async fn open(address: &Address, disk: Arc<dyn Disk>) -> Result<Self, OperatorError> {
+        let mut local = None;
         if let Ok(Location::Folder(folder)) = Location::parse(&address.url) {
-            disk.create_dir_all(&folder).await.map_err(|error| {
+            disk.create_dir_durable(&folder).await.map_err(|error| {
                 let message = format!("could not use the folder {}: {error}", folder.display());
                 OperatorError::new(ErrorKind::Unavailable, message)
             })?;
+            local = Some(Folder::new(folder, disk));
         }
         let bucket = Bucket::open(address)?;
-        Ok(Self { bucket, disk })
+        Ok(Self { bucket, local })
     }
 
     /// Checks that the objects can be listed. A test of writing would leave an object there.
@@ -58,42 +62,43 @@ impl Destination {
         content: Bytes,
     ) -> Result<Option<Bytes>, OperatorError> {
         let path = self.path(folder, name);
-        let options = PutOptions {
-            mode: PutMode::Create,
-            ..PutOptions::default()
-        };
         let put = async {
             self.bucket.check_new(&path)?;
-            let payload = PutPayload::from_bytes(content);
-            self.bucket.store.put_opts(&path, payload, options).await
-        };
-        let existing = match put.await {
-            Ok(_) => None,
-            Err(object_store::Error::AlreadyExists { .. }) => Some(self.read(folder, name).await?),
-            Err(error) => {
-                return Err(explain(
-                    &format!("could not write {path} to {}", self.bucket.location),
-                    &error,
-                ));
+            if let Some(local) = &self.local {
+                return local.put(&path, content, PutMode::Create).await;
             }
+            let store = &self.bucket.store;
+            let written = store.put_opts(&path, content.into(), PutMode::Create.into());
+            written.await.map(drop)
         };
-        self.sync(folder, name).await?;
-        Ok(existing)
+        match put.await {
+            Ok(()) => self.sync(&path).await.map(|()| None),
+            Err(object_store::Error::AlreadyExists { .. }) => {
+                self.read(folder, name).await.map(Some)
+            }
+            Err(error) => Err(explain(
+                &format!("could not write {path} to {}", self.bucket.location),
+                &error,
+            )),
+        }
     }
 
-    /// Reads an object.
+    /// Reads an object of an earlier attempt, and syncs it. That attempt may have ended before its
+    /// own sync, and the caller commits the object's offsets.
     pub async fn read(&self, folder: &str, name: &str) -> Result<Bytes, OperatorError> {
         let path = self.path(folder, name);
         let read = async {
             let object = self.bucket.get(&path, GetOptions::default()).await?;
             object.bytes().await
         };
-        read.await.map_err(|error| {
+        let content = read.await.map_err(|error| {
             explain(
                 &format!("could not read {path} from {}", self.bucket.location),
                 &error,
             )
-        })
+        })?;
+        self.sync(&path).await?;
+        Ok(content)
     }
 
     /// Lists the objects of a partition that start at an offset or later.
@@ -150,29 +155,47 @@ impl Destination {
         Path::from_iter(prefix.parts().chain(parts.map(PathPart::from)))
     }
 
-    /// Syncs a file and its folder to disk, because its offsets are committed next.
-    async fn sync(&self, folder: &str, name: &str) -> Result<(), OperatorError> {
-        let Location::Folder(root) = &self.bucket.location else {
+    /// Syncs a file and its folders to disk, because its offsets are committed next.
+    async fn sync(&self, path: &Path) -> Result<(), OperatorError> {
+        let Some(local) = &self.local else {
             return Ok(());
         };
-        // The store percent-encodes some characters of a name.
-        let path = root.join(self.path(folder, name).as_ref());
-        let synced = async {
-            self.disk.open(&path, OpenMode::Read).await?.sync().await?;
-            for folder in path
-                .ancestors()
-                .skip(1)
-                .take_while(|folder| folder.starts_with(root))
-            {
-                self.disk.sync_dir(folder).await?;
-            }
-            Ok::<(), std::io::Error>(())
-        };
-        synced.await.map_err(|error| {
-            OperatorError::new(
-                ErrorKind::Unavailable,
-                format!("could not sync {}: {error}", path.display()),
-            )
-        })
+        let synced = local.sync(path).await;
+        synced.map_err(|error| OperatorError::new(error.kind(), format!("could not {error}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream_runtime::SimDisk;
+    use serde::Deserialize;
+    use serde_json::json;
+    use tempfile::TempDir;
+
+    /// Opens a real folder, whose syncs go to `disk`.
+    async fn open(folder: &TempDir, disk: Arc<SimDisk>) -> Destination {
+        let settings = json!({"url": format!("file://{}", folder.path().display())});
+        let address = Address::deserialize(settings).unwrap();
+        Destination::open(&address, disk).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_new_folder_survives_a_power_failure() {
+        let folder = TempDir::new().unwrap();
+        let disk = Arc::new(SimDisk::new());
+        open(&folder, disk.clone()).await;
+        disk.crash(|_| 0);
+        assert!(disk.exists(folder.path()).await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn an_existing_object_counts_only_after_its_sync() {
+        let folder = TempDir::new().unwrap();
+        std::fs::write(folder.path().join("a"), "1").unwrap();
+        // The simulated disk lacks the file, so its sync fails.
+        let destination = open(&folder, Arc::new(SimDisk::new())).await;
+        let error = destination.read("", "a").await.unwrap_err();
+        assert!(error.message.starts_with("could not sync"), "{error:?}");
     }
 }

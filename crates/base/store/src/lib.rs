@@ -4,6 +4,7 @@
 mod bucket;
 mod cache;
 mod error;
+mod folder;
 mod lru;
 mod multipart;
 mod stats;
@@ -13,6 +14,7 @@ pub use self::lru::Lru;
 pub use bucket::{Bucket, open as open_bucket, signer};
 pub use cache::{Cache, Key};
 pub use error::Error;
+pub use folder::Folder;
 pub use multipart::noted_by;
 pub use stats::{Counters, Stats};
 pub use store::{CountingStore, Created, Guard, PART_BYTES, TierStore, Upload};

@@ -4,19 +4,20 @@
 mod bulk;
 
 use crate::error::Error;
+use crate::folder::{Folder, StagedFile, create_root};
 use crate::multipart::{NotedUpload, note_of, noted_by};
 use crate::stats::Counters;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use millstream_aws::without_credentials;
-use millstream_runtime::{Disk, OpenMode, Pause, create_private_folder};
+use millstream_runtime::{Disk, Pause};
 use millstream_types::with_causes;
 use object_store::local::LocalFileSystem;
 use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{
-    MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, WriteMultipart,
+    MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -42,8 +43,7 @@ pub struct TierStore {
     store: Arc<dyn ObjectStore>,
     name: Arc<str>,
     prefix: Path,
-    /// Set if the store is a local folder. The object_store crate does not sync its files, so
-    /// [`TierStore`] does.
+    /// Set if the store is a local folder.
     folder: Option<Arc<PathBuf>>,
     /// Set when the store is known to have conditional writes.
     conditional: Arc<OnceCell<()>>,
@@ -101,8 +101,7 @@ impl TierStore {
         let refused = |error: &dyn std::fmt::Display| {
             settings(url, &format!("the folder can't be used: {error}"))
         };
-        create_private_folder(path.as_ref()).map_err(|error| refused(&error))?;
-        let path = std::fs::canonicalize(path).map_err(|error| refused(&error))?;
+        let path = create_root(path).map_err(|error| refused(&error))?;
         let store = LocalFileSystem::new_with_prefix(&path).map_err(|error| refused(&error))?;
         let name = path.display().to_string();
         Ok(Self {
@@ -220,12 +219,6 @@ impl TierStore {
     }
 }
 
-fn local_path(root: &std::path::Path, object: &Path) -> PathBuf {
-    let mut path = root.to_owned();
-    path.extend(object.parts().map(|part| part.as_ref().to_owned()));
-    path
-}
-
 fn settings(name: &str, problem: &str) -> Error {
     Error::Settings {
         name: name.to_owned(),
@@ -233,7 +226,7 @@ fn settings(name: &str, problem: &str) -> Error {
     }
 }
 
-/// A store with its counters and, for a folder, the disk that syncs it.
+/// A store with its counters.
 pub struct CountingStore {
     pub store: TierStore,
     pub counters: Counters,
@@ -241,6 +234,8 @@ pub struct CountingStore {
     /// Set in a rehearsal.
     pub is_read_only: AtomicBool,
     guard: Option<Arc<dyn Guard>>,
+    /// Set if the store is a local folder. It does all writes then.
+    folder: Option<Folder>,
 }
 
 /// Check before each write and deletion.
@@ -266,7 +261,9 @@ impl CountingStore {
         disk: Arc<dyn Disk>,
         guard: Option<Arc<dyn Guard>>,
     ) -> Self {
+        let root = store.folder.as_deref().cloned();
         Self {
+            folder: root.map(|root| Folder::new(root, disk.clone())),
             store,
             counters,
             disk,
@@ -346,6 +343,20 @@ impl CountingStore {
         &*self.store.store
     }
 
+    async fn write(
+        &self,
+        object: &Path,
+        content: Bytes,
+        mode: PutMode,
+    ) -> object_store::Result<()> {
+        let client = self.client().await;
+        if let Some(folder) = &self.folder {
+            return folder.put(object, content, mode).await;
+        }
+        let written = client.put_opts(object, content.into(), mode.into());
+        written.await.map(drop)
+    }
+
     /// Reads a small object completely.
     pub async fn get(&self, object: &Path) -> Result<Bytes, Error> {
         let found = self
@@ -397,9 +408,7 @@ impl CountingStore {
     pub async fn put(&self, object: &Path, content: Bytes) -> Result<(), Error> {
         self.prepare_write(object).await?;
         let bytes = content.len();
-        self.client()
-            .await
-            .put(object, content.into())
+        self.write(object, content, PutMode::Overwrite)
             .await
             .map_err(|error| self.failed("write", object, error))?;
         self.counters.put(bytes);
@@ -410,17 +419,8 @@ impl CountingStore {
     pub async fn create(&self, object: &Path, content: Bytes) -> Result<Created, Error> {
         self.prepare_write(object).await?;
         let bytes = content.len();
-        let options = PutOptions {
-            mode: PutMode::Create,
-            ..PutOptions::default()
-        };
-        match self
-            .client()
-            .await
-            .put_opts(object, PutPayload::from(content), options)
-            .await
-        {
-            Ok(_) => {
+        match self.write(object, content, PutMode::Create).await {
+            Ok(()) => {
                 self.counters.put(bytes);
                 self.sync_if_local(object).await?;
                 Ok(Created::Yes)
@@ -436,6 +436,23 @@ impl CountingStore {
     /// Starts a multipart upload.
     pub async fn begin(&self, object: &Path) -> Result<Upload<'_>, Error> {
         self.prepare_write(object).await?;
+        let failed = |error| self.failed("write", object, error);
+        let writer = match &self.folder {
+            Some(folder) => Writer::File(folder.stage(object).await.map_err(failed)?),
+            None => {
+                let upload = self.begin_parts(object).await?;
+                Writer::Parts(WriteMultipart::new_with_chunk_size(upload, PART_BYTES))
+            }
+        };
+        Ok(Upload {
+            counted: self,
+            object: object.clone(),
+            writer,
+            bytes: 0,
+        })
+    }
+
+    async fn begin_parts(&self, object: &Path) -> Result<Box<dyn MultipartUpload>, Error> {
         let failed = |error| self.failed("write", object, error);
         let upload: Box<dyn MultipartUpload> = match &self.store.multipart {
             None => self
@@ -455,13 +472,7 @@ impl CountingStore {
                 Box::new(upload)
             }
         };
-        let writer = WriteMultipart::new_with_chunk_size(upload, PART_BYTES);
-        Ok(Upload {
-            counted: self,
-            object: object.clone(),
-            writer,
-            bytes: 0,
-        })
+        Ok(upload)
     }
 
     /// Aborts the multipart upload whose id is in `note`. Returns false for other objects.
@@ -507,29 +518,19 @@ impl CountingStore {
 
     /// Syncs an object if the store is a local folder.
     async fn sync_if_local(&self, object: &Path) -> Result<(), Error> {
-        let Some(root) = &self.store.folder else {
-            return Ok(());
-        };
-        let path = local_path(root, object);
-        let failed = |source| Error::Sync {
-            path: path.clone(),
-            source,
-        };
-        self.disk
-            .open(&path, OpenMode::Read)
-            .await
-            .map_err(failed)?
-            .sync()
-            .await
-            .map_err(failed)?;
-        for folder in path
-            .ancestors()
-            .skip(1)
-            .take_while(|folder| folder.starts_with(root.as_path()))
-        {
-            self.disk.sync_dir(folder).await.map_err(failed)?;
+        match &self.folder {
+            Some(folder) => folder.sync(object).await,
+            None => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Makes the objects directly in `prefix` of a local folder durable. An object can be read
+    /// although its writer was killed before it synced the name, or failed to sync it.
+    pub async fn sync_names(&self, prefix: &Path) -> Result<(), Error> {
+        match &self.folder {
+            Some(folder) => folder.sync_folders(&folder.path_of(prefix)).await,
+            None => Ok(()),
+        }
     }
 
     /// Lists the folders directly below `prefix`.
@@ -545,10 +546,10 @@ impl CountingStore {
     /// Removes the files `NAME#NUMBER` that interrupted writes have left directly in `prefix` of a
     /// local folder. No listing shows them. A write that is still in progress fails.
     pub async fn remove_unfinished(&self, prefix: &Path) -> Result<(), Error> {
-        let Some(root) = &self.store.folder else {
+        let Some(root) = &self.folder else {
             return Ok(());
         };
-        let folder = local_path(root, prefix);
+        let folder = root.path_of(prefix);
         for (name, _) in self.disk.read_dir(&folder).await.unwrap_or_default() {
             let number = name.rsplit_once('#').map(|(_, number)| number);
             if number.is_some_and(|number| number.parse::<u64>().is_ok()) {
@@ -575,20 +576,28 @@ impl CountingStore {
 pub struct Upload<'a> {
     counted: &'a CountingStore,
     object: Path,
-    writer: WriteMultipart,
+    writer: Writer,
     bytes: u64,
+}
+
+enum Writer {
+    Parts(WriteMultipart),
+    File(StagedFile),
 }
 
 impl Upload<'_> {
     /// Adds bytes. Waits while too many parts are in flight.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
         let failed = |error| self.counted.failed("write", &self.object, error);
-        self.writer
-            .wait_for_capacity(PARTS_IN_FLIGHT)
-            .await
-            .map_err(failed)?;
         self.bytes += bytes.len() as u64;
-        self.writer.put(bytes);
+        match &mut self.writer {
+            Writer::Parts(parts) => {
+                let waited = parts.wait_for_capacity(PARTS_IN_FLIGHT).await;
+                waited.map_err(failed)?;
+                parts.put(bytes);
+            }
+            Writer::File(file) => file.append(bytes).await.map_err(failed)?,
+        }
         Ok(())
     }
 
@@ -600,10 +609,11 @@ impl Upload<'_> {
             writer,
             bytes,
         } = self;
-        writer
-            .finish()
-            .await
-            .map_err(|error| counted.failed("write", &object, error))?;
+        let finished = match writer {
+            Writer::Parts(parts) => parts.finish().await.map(drop),
+            Writer::File(file) => file.finish(PutMode::Overwrite).await,
+        };
+        finished.map_err(|error| counted.failed("write", &object, error))?;
         counted
             .counters
             .put(usize::try_from(bytes).unwrap_or(usize::MAX));
@@ -616,7 +626,9 @@ impl Upload<'_> {
 
     /// Cancels the upload and removes its parts.
     pub async fn abort(self) {
-        if let Err(error) = self.writer.abort().await {
+        if let Writer::Parts(parts) = self.writer
+            && let Err(error) = parts.abort().await
+        {
             tracing::debug!(object = %self.object, %error, "parts of an abandoned upload may remain in the store");
         }
     }

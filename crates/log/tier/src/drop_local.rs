@@ -127,8 +127,8 @@ impl Turn<'_> {
         Ok((end, bytes))
     }
 
-    /// Drops the local segments below `end` after a check that their objects exist. Returns their
-    /// number.
+    /// Drops the local segments below `end` after a check that their objects exist, and that the
+    /// manifest is durable. Returns their number.
     async fn drop_verified(&self, manifest: &Manifest, end: Offset) -> Result<usize, Error> {
         let offsets = self.source.log().local_start()..end;
         if let Some(lacking) = manifest.lacks(&offsets) {
@@ -145,6 +145,8 @@ impl Turn<'_> {
         }
         let checks = futures::stream::iter(checks).buffered(CHECKS_MAX);
         checks.try_collect::<()>().await?;
+        let manifests = self.shared.manifests(&self.partition);
+        self.shared.store.sync_names(&manifests).await?;
         self.source.delete_local_before(end).await
     }
 
