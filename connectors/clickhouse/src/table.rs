@@ -15,6 +15,10 @@ pub(crate) const VERSION: &str = "_row_version";
 const DELETED: &str = "_row_deleted";
 /// Start of the comment of the tables that the sink creates.
 const OWN: &str = "created by Millstream";
+/// Settings with which ClickHouse syncs an insert before it confirms it. A merge or a change of a
+/// type writes the rows again, and would otherwise replace synced parts by one that is not synced.
+const SYNCS: &str =
+    "fsync_after_insert = 1, fsync_part_directory = 1, min_rows_to_fsync_after_merge = 1";
 /// Comment of a column that gets bytes as they are. Other columns get their base64.
 const BYTES: &str = "bytes";
 /// Names that no field can have: the sink's own, and those that ClickHouse refuses.
@@ -119,7 +123,7 @@ impl TableName {
     pub fn create_statement(&self, fields: &[RowField], now: TimestampMs) -> String {
         let columns = definitions(fields.iter()).take(COLUMNS_MAX);
         format!(
-            "CREATE TABLE IF NOT EXISTS {} ({}{ID} String, {VERSION} UInt64, {DELETED} UInt8) ENGINE = ReplacingMergeTree({VERSION}, {DELETED}) ORDER BY {ID} COMMENT '{OWN} at {}'",
+            "CREATE TABLE IF NOT EXISTS {} ({}{ID} String, {VERSION} UInt64, {DELETED} UInt8) ENGINE = ReplacingMergeTree({VERSION}, {DELETED}) ORDER BY {ID} SETTINGS {SYNCS} COMMENT '{OWN} at {}'",
             self.quoted(),
             String::from_iter(columns.map(|column| column + ", ")),
             now.0

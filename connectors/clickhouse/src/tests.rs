@@ -44,6 +44,18 @@ fn the_sink_conforms_with_clickhouse() {
 
 #[test]
 #[ignore = "starts ClickHouse"]
+fn a_created_table_syncs_inserts_and_merges_with_clickhouse() {
+    let (server, process) = start();
+    process.deploy(spec(&server, json!({})));
+    write(&process, &[("a", r#"{"n":1}"#)]);
+    let engine = server.query("SELECT engine_full FROM system.tables WHERE name = 't'");
+    assert_has(&engine, "fsync_after_insert = 1");
+    assert_has(&engine, "fsync_part_directory = 1");
+    assert_has(&engine, "min_rows_to_fsync_after_merge = 1");
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
 fn declared_types_keep_their_values_with_clickhouse() {
     let (server, process) = start();
     let columns = [
