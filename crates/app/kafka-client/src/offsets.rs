@@ -22,7 +22,10 @@ pub type ByTopic = BTreeMap<String, Vec<i32>>;
 #[derive(Clone, Copy)]
 pub enum Position {
     LogStart,
+    /// Millstream answers with the start of an open transaction of its own, if there is one.
     HighWatermark,
+    /// End of all records, which a broker tells the tools that compare replicas.
+    LogEnd,
     /// End of the records outside of open transactions.
     LastStable,
     /// First record of this time or later. Its offset is negative if there is none.
@@ -34,7 +37,7 @@ impl Position {
     fn fields(self) -> (i64, i8) {
         match self {
             Self::LogStart => (-2, 0),
-            Self::HighWatermark => (-1, 0),
+            Self::HighWatermark | Self::LogEnd => (-1, 0),
             Self::LastStable => (-1, 1),
             // Negative timestamps have special meanings.
             Self::Time(time) => (time.max(0), 1),
@@ -148,8 +151,13 @@ fn request(topics: &ByTopic, position: Position) -> ListOffsetsRequest {
             .with_name(wire_string(name))
             .with_partitions(indexes.iter().map(partition).collect())
     });
+    let replica = if matches!(position, Position::LogEnd) {
+        -2
+    } else {
+        -1
+    };
     ListOffsetsRequest::default()
-        .with_replica_id(BrokerId(-1))
+        .with_replica_id(BrokerId(replica))
         .with_isolation_level(isolation_level)
         .with_topics(topics.collect())
 }

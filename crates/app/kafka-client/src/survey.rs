@@ -118,10 +118,10 @@ impl Client {
         wanted.iter().map(survey).collect()
     }
 
-    /// Returns the last stable offset and the high watermark of each partition.
+    /// Returns the last stable offset and the log end offset of each partition.
     pub async fn ends(&self, partitions: &[(String, i32)]) -> Vec<Result<(Offset, Offset), Error>> {
         let stable = self.offsets_once(partitions, Position::LastStable).await;
-        let ends = self.offsets_once(partitions, Position::HighWatermark).await;
+        let ends = self.offsets_once(partitions, Position::LogEnd).await;
         let both = |partition: &Partition| -> Result<(Offset, Offset), Error> {
             let stable = plausible(offset_of(&stable, partition)?)?;
             Ok((stable, plausible(offset_of(&ends, partition)?)?))

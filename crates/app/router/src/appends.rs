@@ -1,6 +1,6 @@
 //! Calls that change a partition.
 
-use crate::error::refusal_error;
+use crate::error::{refusal_error, unavailable};
 use crate::{Failure, Router};
 use bytes::Bytes;
 use millstream_coordinator::{Error as CoordinatorError, TransactionalProducer};
@@ -44,6 +44,9 @@ pub(crate) struct InTransaction {
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,
     pub first_sequence: i32,
+    /// Set if the answer need not wait for the disks, because [`Settle`] precedes the commit.
+    #[serde(default)]
+    pub is_settled_later: bool,
 }
 
 impl Append {
@@ -77,7 +80,9 @@ impl Append {
             options.version = Version::EpochBump;
         }
         options.leader_epoch = epoch.unwrap_or_else(|| handle.bounds().leader_epoch);
+        let is_settled_later = (self.transaction.as_ref()).is_some_and(|it| it.is_settled_later);
         let outcome = match handle.begin_append(batches, options) {
+            Ok(mut appending) if is_settled_later => appending.written().await,
             Ok(appending) => appending.done().await,
             // Later, this kind of error can also follow the write.
             Err(error) if error.kind() == ErrorKind::NotLeader => return Err(not_written(&error)),
@@ -153,6 +158,33 @@ impl InTransaction {
                 .await?;
         }
         Ok(guard)
+    }
+}
+
+/// Waits until all in-sync replicas have the batches of an open transaction before `sequence`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Settle {
+    pub partition: TopicPartition,
+    pub identity: Identity,
+    pub sequence: i32,
+}
+
+impl Call for Settle {
+    const API: Api = Api::Settle;
+    const IS_REPEATABLE: bool = true;
+    type Service = Router;
+    type Answer = ();
+
+    async fn run(&self, node: &Router) -> Result<(), Failure> {
+        let handle = node.led(self.partition)?;
+        if handle.settle(self.identity, self.sequence).await? {
+            return Ok(());
+        }
+        let name = node.name_of(self.partition);
+        Err(unavailable(format!(
+            "{name} has lost uncommitted records with its leader or disk"
+        ))
+        .into())
     }
 }
 

@@ -1,13 +1,19 @@
 //! A transactional producer inside the node. It follows the same rules as a client's producer.
+//!
+//! A transaction waits for the disks three times: for its records and offsets, for its decision, and
+//! for its markers. So an append returns when the leader has written it, and the commit *settles*
+//! each partition: it checks that the present leader has all batches, and waits for its replicas.
 
 use crate::Router;
-use crate::appends::{Append, InTransaction};
+use crate::appends::{Append, InTransaction, Settle};
 use crate::conditional_appends::ConditionalAppend;
 use crate::error::coordinator_error;
 use crate::offsets::Commit;
 use async_trait::async_trait;
+use futures::future::try_join_all;
 use millstream_coordinator::TransactionalProducer;
 use millstream_coordinator::group::CommitRequest;
+use millstream_metadata::features::LEVEL_OF_SYNCS;
 use millstream_record::{BatchBuilder, Codec, Columns};
 use millstream_task::{CommittedOffset, Error, Producer};
 use millstream_txn::{Identity, Version, last_sequence, next_sequence};
@@ -68,6 +74,29 @@ impl LogProducer {
         };
     }
 
+    /// Returns whether all nodes know [`Settle`].
+    fn is_upgraded(&self) -> bool {
+        self.log.quorum.image().feature_level() >= LEVEL_OF_SYNCS
+    }
+
+    async fn settle(&self, partition: TopicPartition, next: Sequence) -> Result<(), Error> {
+        let sequence = *next.lock().await;
+        if sequence == 0 || !self.is_upgraded() {
+            return Ok(());
+        }
+        let identity = self.current.lock().identity;
+        let call = Settle {
+            partition,
+            identity,
+            sequence,
+        };
+        match self.log.at_leader(partition, &call).await {
+            // A deleted topic gets no marker either.
+            Err(error) if error.kind == ErrorKind::NotFound => Ok(()),
+            settled => settled,
+        }
+    }
+
     fn sequence_of(&self, partition: TopicPartition) -> Sequence {
         self.current
             .lock()
@@ -101,6 +130,7 @@ impl LogProducer {
                 producer,
                 epoch,
                 first_sequence: sequence,
+                is_settled_later: self.is_upgraded(),
             }),
             batch: batch.into_bytes(),
         };
@@ -139,19 +169,16 @@ impl Producer for LogProducer {
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error> {
         let offsets = Commit::new(&self.log, group, offsets)?.by_topic();
         let request = CommitRequest::without_member(group, offsets);
-        let committed = self
-            .log
-            .coordinator
-            .commit_transaction_as_admin(&self.transactional_producer(), request)
-            .await;
-        self.begin_next(committed.map_err(|error| coordinator_error(&error))?);
-        Ok(())
-    }
-
-    async fn commit_durably(&self) -> Result<(), Error> {
         let producer = self.transactional_producer();
-        let committed = self.log.coordinator.commit_durably_as_admin(&producer);
-        self.begin_next(committed.await.map_err(|error| coordinator_error(&error))?);
+        let coordinator = &self.log.coordinator;
+        let failed = |error| coordinator_error(&error);
+        // The records are on their way to the disks meanwhile.
+        let added = coordinator.add_offsets_as_admin(&producer, request);
+        added.await.map_err(failed)?;
+        let written = self.current.lock().sequences.clone().into_iter();
+        try_join_all(written.map(|(partition, next)| self.settle(partition, next))).await?;
+        let committed = coordinator.commit_transaction_as_admin(&producer);
+        self.begin_next(committed.await.map_err(failed)?);
         Ok(())
     }
 }

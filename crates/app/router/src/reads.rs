@@ -257,7 +257,13 @@ impl Router {
             && now.high_watermark < first.log_end
             && clock.elapsed() < deadline
         {
-            clock.sleep(REPLICATION_POLL_INTERVAL).await;
+            let led = self.led(partition).ok();
+            let committed = async { led?.committed(first.log_end).await.ok() };
+            tokio::select! {
+                biased;
+                Some(()) = committed => {}
+                () = clock.sleep(REPLICATION_POLL_INTERVAL) => {}
+            }
             now = self.at_leader(partition, &GetBounds(partition)).await?;
         }
         Ok(now.high_watermark)

@@ -1,6 +1,6 @@
 //! Answers the calls of other nodes.
 
-use crate::appends::{Append, Empty};
+use crate::appends::{Append, Empty, Settle};
 use crate::cold_checks::VerifyCold;
 use crate::conditional_appends::ConditionalAppend;
 use crate::disks::ReportDisks;
@@ -42,6 +42,7 @@ impl Router {
         handlers.add::<Wait>(node);
         handlers.add::<Append>(node);
         handlers.add::<ConditionalAppend>(node);
+        handlers.add::<Settle>(node);
         handlers.add::<Empty>(node);
         handlers.add::<AppendAt>(node);
         handlers.add::<RaiseLogStart>(node);

@@ -44,13 +44,6 @@ pub trait Disk: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Runs `work`, which polls a future. The first sync that the future reaches runs on this
-    /// thread, because switching to another thread would take longer than many syncs. Other tasks
-    /// of this thread move to another one meanwhile.
-    fn with_inline_sync(&self, work: &mut dyn FnMut()) {
-        work();
-    }
-
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Returns the entries of a directory, sorted by name.
@@ -160,7 +153,7 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Overwrites existing bytes, such as a checkpoint within an index or a damaged batch.
     async fn write_at(&self, position: u64, content: Bytes) -> io::Result<()>;
 
-    /// Syncs the file content (fdatasync) on the disk pool or by [`Disk::with_inline_sync`].
+    /// Syncs the file content (fdatasync) on the disk pool.
     async fn sync(&self) -> io::Result<()>;
 
     /// Truncates the file to `len` bytes.

@@ -15,16 +15,10 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Semaphore;
+use tokio::runtime::Handle;
 
 /// Maximum number of buffers per vectored write. Linux allows 1,024.
 const IOVECS_MAX: usize = 256;
-
-/// Maximum number of concurrent syncs on the calling threads. Without a limit, a disk that hangs
-/// could block all threads of the runtime.
-const INLINE_SYNCS_MAX: usize = 64;
-static INLINE_SYNCS: Semaphore = Semaphore::const_new(INLINE_SYNCS_MAX);
 
 #[derive(Debug, Default)]
 pub struct RealDisk;
@@ -36,19 +30,9 @@ impl RealDisk {
     }
 }
 
-/// Blocking operations that the current thread may run.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum BlockingMode {
-    /// None. All blocking operations run on the disk pool.
-    Never,
-    /// One sync: see [`Disk::with_inline_sync`].
-    OneSync,
-    /// All. The thread belongs to the disk pool and runs a whole piece of work: see [`Disk::run`].
-    Always,
-}
-
 thread_local! {
-    static BLOCKING_MODE: Cell<BlockingMode> = const { Cell::new(BlockingMode::Never) };
+    /// Set while a thread of the disk pool runs a whole piece of work: see [`Disk::run`].
+    static MAY_BLOCK: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs a blocking operation on the disk pool, or on this thread if that is allowed.
@@ -59,7 +43,7 @@ async fn blocking<T: Send + 'static>(
         Pause::Disk.sometimes_blocking();
         work()
     };
-    if BLOCKING_MODE.get() == BlockingMode::Always {
+    if MAY_BLOCK.get() {
         work()
     } else {
         on_pool(work).await
@@ -86,40 +70,35 @@ async fn on_pool<T: Send + 'static>(
 }
 
 /// Allows this thread to block until the guard is dropped, which also happens on a panic.
-struct BlockingGuard(BlockingMode);
+struct BlockingGuard;
 
 impl BlockingGuard {
-    fn begin(mode: BlockingMode) -> Self {
-        Self(BLOCKING_MODE.replace(mode))
+    fn begin() -> Self {
+        MAY_BLOCK.set(true);
+        Self
     }
 }
 
 impl Drop for BlockingGuard {
     fn drop(&mut self) {
-        BLOCKING_MODE.set(self.0);
+        MAY_BLOCK.set(false);
     }
 }
 
 #[async_trait]
 impl Disk for RealDisk {
     async fn run(&self, work: DiskWork) -> io::Result<()> {
-        if BLOCKING_MODE.get() == BlockingMode::Always {
+        if MAY_BLOCK.get() {
             work.await;
             return Ok(());
         }
         let runtime = Handle::current();
         on_pool(move || {
-            let _here = BlockingGuard::begin(BlockingMode::Always);
+            let _here = BlockingGuard::begin();
             runtime.block_on(work);
             Ok(())
         })
         .await
-    }
-
-    fn with_inline_sync(&self, work: &mut dyn FnMut()) {
-        let _here = (BLOCKING_MODE.get() == BlockingMode::Never)
-            .then(|| BlockingGuard::begin(BlockingMode::OneSync));
-        work();
     }
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
@@ -342,14 +321,6 @@ impl DiskFile for RealFile {
     }
 
     async fn sync(&self) -> io::Result<()> {
-        if BLOCKING_MODE.get() == BlockingMode::OneSync {
-            BLOCKING_MODE.set(BlockingMode::Never);
-            // Only a multi-threaded runtime can move the other tasks of this thread.
-            let is_many = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-            if let (true, Ok(_permit)) = (is_many, INLINE_SYNCS.try_acquire()) {
-                return tokio::task::block_in_place(|| self.file.sync_data());
-            }
-        }
         let file = self.file.clone();
         blocking(move || file.sync_data()).await
     }
@@ -400,9 +371,7 @@ pub fn create_private_folder(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::FutureExt;
     use std::os::unix::fs::MetadataExt;
-    use tokio::runtime::Builder;
 
     #[tokio::test]
     async fn preallocation_changes_no_bytes() {
@@ -429,51 +398,5 @@ mod tests {
             reserved == 0 || reserved >= 1 << 20 && left < reserved,
             "{reserved} {left}"
         );
-    }
-
-    /// Starts two syncs with `with_inline_sync` and polls each once. The only thread of the disk
-    /// pool is occupied meanwhile, so a sync that went there has no result yet.
-    fn two_syncs(mut builder: Builder) -> [Option<io::Result<()>>; 2] {
-        let runtime = builder.max_blocking_threads(1).build().unwrap();
-        runtime.block_on(async {
-            let folder = tempfile::tempdir().unwrap();
-            let disk = RealDisk::new();
-            let file = disk
-                .open(&folder.path().join("log"), OpenMode::Append)
-                .await
-                .unwrap();
-            file.append(&[Bytes::from_static(b"batch")]).await.unwrap();
-            let (release, released) = std::sync::mpsc::sync_channel::<()>(0);
-            assert!(
-                on_pool(move || Ok(released.recv()))
-                    .now_or_never()
-                    .is_none()
-            );
-            let mut done = [None, None];
-            disk.with_inline_sync(&mut || {
-                done = std::array::from_fn(|_| file.sync().now_or_never());
-            });
-            assert!(BLOCKING_MODE.get() == BlockingMode::Never);
-            drop(release);
-            done
-        })
-    }
-
-    #[test]
-    fn only_the_first_sync_runs_inline() {
-        let syncs = || two_syncs(Builder::new_multi_thread());
-        assert!(matches!(syncs(), [Some(Ok(())), None]));
-        let others = INLINE_SYNCS
-            .try_acquire_many(INLINE_SYNCS_MAX as u32)
-            .unwrap();
-        assert!(matches!(syncs(), [None, None]));
-        drop(others);
-        assert!(matches!(syncs(), [Some(Ok(())), None]));
-    }
-
-    #[test]
-    fn a_single_threaded_runtime_syncs_on_the_disk_pool() {
-        let syncs = two_syncs(Builder::new_current_thread());
-        assert!(matches!(syncs, [None, None]));
     }
 }

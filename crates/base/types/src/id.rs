@@ -41,6 +41,22 @@ impl BrokerId {
 impl ProducerId {
     /// Kafka's value for a batch without an idempotent producer.
     pub const NONE: Self = Self(-1);
+    /// First id of the cluster's own producers. The controller never allocates as many ids, and
+    /// JavaScript's numbers still hold them exactly.
+    const OWN_MIN: i64 = 1 << 50;
+
+    /// Converts an allocated id to that of a deployment or an SQL statement.
+    #[must_use]
+    pub const fn as_own(self) -> Self {
+        Self(self.0 | Self::OWN_MIN)
+    }
+
+    /// Returns whether the id belongs to the cluster's own producers. No consumer gets the records
+    /// of their open or aborted transactions.
+    #[must_use]
+    pub const fn is_own(self) -> bool {
+        self.0 >= Self::OWN_MIN
+    }
 }
 
 macro_rules! uuid_id {

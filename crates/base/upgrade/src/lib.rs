@@ -15,5 +15,7 @@ pub use meaning::Meaning;
 pub const LEVEL_OF_0_4: i16 = 2;
 /// From this level on, the state of a stream or view has a layout, and its spec names its origin.
 pub const LEVEL_OF_LAYOUTS: i16 = 3;
+/// From this level on, all nodes sync by default, and a transaction waits for its records once.
+pub const LEVEL_OF_SYNCS: i16 = 4;
 /// Highest level that this version supports, and the level of a new cluster.
-pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_LAYOUTS;
+pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_SYNCS;

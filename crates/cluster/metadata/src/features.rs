@@ -7,7 +7,7 @@
 use crate::{Decision, Error, Image, Record, deployments};
 use millstream_types::{BrokerEpoch, BrokerId};
 
-pub use millstream_upgrade::{LEVEL_OF_0_4, LEVEL_SUPPORTED};
+pub use millstream_upgrade::{LEVEL_OF_0_4, LEVEL_OF_SYNCS, LEVEL_SUPPORTED};
 
 /// Most bytes of converted objects in the entry that raises the level, which must fit one call to a
 /// follower. The other objects stay as they are, because readers convert too.

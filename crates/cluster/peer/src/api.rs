@@ -93,6 +93,7 @@ table! {
     ReadIntact = 140 on Reads,
     ListProblems = 141 on Control,
     ConditionalAppend = 130 on Appends,
+    Settle = 131 on Appends,
     AppendAt = 150 on Appends,
     RaiseLogStart = 151 on Control,
     CopyOffsets = 152 on Control,

@@ -340,9 +340,7 @@ impl From<millstream_coordinator::Error> for Failure {
                 kind: ErrorKind::Exhausted | ErrorKind::Internal,
                 ..
             } => ResponseError::UnknownServerError,
-            E::NotSynced { .. } | E::NotServed { .. } | E::Remote { .. } => {
-                ResponseError::CoordinatorNotAvailable
-            }
+            E::NotServed { .. } | E::Remote { .. } => ResponseError::CoordinatorNotAvailable,
             E::ReservedGroup { .. } => ResponseError::GroupAuthorizationFailed,
             E::ReservedTransactionalId { .. } => ResponseError::TransactionalIdAuthorizationFailed,
             E::WrongReply { .. } => ResponseError::UnknownServerError,

@@ -39,8 +39,7 @@ pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(3_600);
 
 /// Delays before a failed transaction marker is retried.
 pub(crate) const MARKER_BACKOFF: Backoff =
-    Backoff::new(Duration::from_millis(20), MARKER_BACKOFF_MAX);
-pub(crate) const MARKER_BACKOFF_MAX: Duration = Duration::from_secs(1);
+    Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// Time limit and interval for retries of AddPartitionsToTxn while the previous transaction is
 /// completing: Kafka's `add.partitions.to.txn.retry.backoff.max.ms` and

@@ -123,9 +123,6 @@ pub enum Error {
     /// TRANSACTIONAL_ID_AUTHORIZATION_FAILED: a producer with this id would fence a deployment.
     #[error("transactional id {id:?} is reserved for a {kind}: use another transactional id")]
     ReservedTransactionalId { id: String, kind: String },
-    /// A log of a transaction that must survive a power failure could not be synced.
-    #[error("could not sync the transaction of {id:?}: {why}")]
-    NotSynced { id: String, why: String },
     /// COORDINATOR_NOT_AVAILABLE: a node did not answer, or does not serve the request now. The
     /// outcome is unknown.
     #[error("node {node} did not serve a request of the coordinators: {why}")]
@@ -159,8 +156,7 @@ impl Error {
             | Self::NoTransactionsTopic { .. }
             | Self::ShareLoadInProgress { .. }
             | Self::NoShareTopic { .. }
-            | Self::NotServed { .. }
-            | Self::NotSynced { .. } => ErrorKind::Unavailable,
+            | Self::NotServed { .. } => ErrorKind::Unavailable,
             Self::Damaged { .. } => ErrorKind::Corrupt,
             Self::Busy { .. } => ErrorKind::Throttled,
             Self::Controller(error) => error.kind,

@@ -1,7 +1,7 @@
 //! Writes the markers at the end of a transaction, with retries until each partition has its
 //! marker. Each attempt makes one call to every other node that leads some of the partitions.
 
-use crate::config::{MARKER_BACKOFF, MARKER_BACKOFF_MAX};
+use crate::config::MARKER_BACKOFF;
 use crate::error::Error;
 use crate::led_partitions::LedPartitions;
 use crate::port::{CoordinatorLog, Leader, MarkerError, Marking, Participants};
@@ -21,19 +21,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Work for the leader of each partition in a transaction.
+/// Work for the leader of each partition in a transaction, in the form that nodes of 0.4 also send
+/// and read. Their steps without a marker ask for a sync, which every append has made.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Step {
     marker: Option<(Marker, Version)>,
-    /// Set if the log must be synced, after the marker if there is one.
     syncs: bool,
-}
-
-impl Step {
-    pub(crate) const SYNC: Self = Self {
-        marker: None,
-        syncs: true,
-    };
 }
 
 /// A partition, and the epoch of its leader.
@@ -67,7 +60,7 @@ impl Markers {
     }
 
     /// Runs a step once on the leaders of `partitions`. It succeeds for deleted partitions.
-    pub(crate) async fn on_leaders(
+    async fn on_leaders(
         &self,
         step: Step,
         partitions: BTreeSet<Partition>,
@@ -151,13 +144,10 @@ impl Markers {
                 Err(MarkerError::Retry(why))
             };
             let complete = async move {
-                if let Some(marking) = queued? {
-                    marking.await?;
+                match queued? {
+                    Some(marking) => marking.await,
+                    None => Ok(()),
                 }
-                if step.syncs {
-                    self.participants.sync(partition).await?;
-                }
-                Ok(())
             };
             complete.boxed()
         };
@@ -202,20 +192,7 @@ impl Markers {
     }
 
     /// Writes the marker to every partition of a transaction, and reports each success to the slot.
-    async fn end(
-        self,
-        ending: Ending,
-        slot: Arc<Slot<Shard>>,
-        log: Arc<dyn CoordinatorLog>,
-        clock: Arc<dyn Clock>,
-    ) {
-        // A marker that outlives its decision would commit only a part of the transaction.
-        while reserved::is_durable(&ending.id)
-            && let Err(error) = log.sync().await
-        {
-            tracing::warn!(transactional_id = %ending.id, %error, "could not sync the outcome of a transaction; trying again");
-            clock.sleep(MARKER_BACKOFF_MAX).await;
-        }
+    async fn end(self, ending: Ending, slot: Arc<Slot<Shard>>, clock: Arc<dyn Clock>) {
         let Ending {
             id,
             marker,
@@ -224,7 +201,7 @@ impl Markers {
         } = ending;
         let step = Step {
             marker: Some((marker, version)),
-            syncs: reserved::is_durable(&id),
+            syncs: false,
         };
         let mut backoff = MARKER_BACKOFF;
         loop {
@@ -263,11 +240,11 @@ impl JobRunner<Shard> for Markers {
         &self,
         ending: Ending,
         slot: &Arc<Slot<Shard>>,
-        log: &Arc<dyn CoordinatorLog>,
+        _: &Arc<dyn CoordinatorLog>,
         clock: &Arc<dyn Clock>,
     ) -> BoxFuture<'static, ()> {
         self.clone()
-            .end(ending, slot.clone(), log.clone(), clock.clone())
+            .end(ending, slot.clone(), clock.clone())
             .boxed()
     }
 }

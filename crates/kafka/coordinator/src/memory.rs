@@ -34,7 +34,6 @@ pub enum Fault {
 struct Stored {
     batches: Vec<Batch>,
     end: i64,
-    syncs: usize,
     faults: VecDeque<Fault>,
     producers: Producers,
 }
@@ -89,11 +88,6 @@ impl MemoryLog {
             debug_assert!(read.is_ok(), "{read:?}");
         }
         records
-    }
-
-    #[must_use]
-    pub fn sync_count(&self) -> usize {
-        self.0.lock().syncs
     }
 
     #[must_use]
@@ -177,11 +171,6 @@ impl CoordinatorLog for MemoryLog {
     }
 
     async fn committed(&self, _end: Offset) -> Result<(), LogError> {
-        Ok(())
-    }
-
-    async fn sync(&self) -> Result<(), LogError> {
-        self.0.lock().syncs += 1;
         Ok(())
     }
 

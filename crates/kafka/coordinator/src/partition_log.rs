@@ -57,11 +57,6 @@ impl CoordinatorLog for PartitionHandle {
         committed.map_err(|_| LogError::NotLeader)
     }
 
-    async fn sync(&self) -> Result<(), LogError> {
-        let synced = self.sync_if_alone().await;
-        synced.map_err(|error| LogError::Unknown(error.to_string()))
-    }
-
     async fn delete_before(&self, offset: Offset) -> Result<(), LogError> {
         self.delete_records(offset)
             .await
@@ -101,7 +96,6 @@ impl CoordinatorLog for PartitionHandle {
     }
 }
 
-#[async_trait]
 impl Participants for Partitions {
     fn mark(
         &self,
@@ -122,15 +116,6 @@ impl Participants for Partitions {
         Ok(Box::pin(async move {
             queued.done().await.map(drop).map_err(marker_error)
         }))
-    }
-
-    async fn sync(&self, partition: &Partition) -> Result<(), MarkerError> {
-        let Partition { topic, index } = partition;
-        let retry = |error: Error| MarkerError::Retry(error.to_string());
-        match self.named(topic, PartitionIndex(*index)).map_err(retry)? {
-            Some(handle) => handle.sync_if_alone().await.map_err(retry),
-            None => Ok(()),
-        }
     }
 }
 

@@ -53,15 +53,6 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// `NotLeader`.
     async fn committed(&self, end: Offset) -> Result<(), LogError>;
 
-    /// Makes the committed records survive a power failure of this node. Does nothing if another
-    /// replica has them, or if the log has no disk.
-    ///
-    /// # Errors
-    /// The disk has failed.
-    async fn sync(&self) -> Result<(), LogError> {
-        Ok(())
-    }
-
     /// Deletes the records before `offset`.
     ///
     /// # Errors
@@ -118,7 +109,6 @@ pub enum MarkerError {
 pub type Marking = BoxFuture<'static, Result<(), MarkerError>>;
 
 /// Partitions on this node that transactions write to.
-#[async_trait]
 pub trait Participants: Send + Sync + 'static {
     /// Queues a marker behind all earlier writes to a partition that this node leads in
     /// `leader_epoch`; `NONE` stands for any epoch. Succeeds if the partition no longer exists.
@@ -132,15 +122,6 @@ pub trait Participants: Send + Sync + 'static {
         marker: &Marker,
         version: Version,
     ) -> Result<Marking, MarkerError>;
-
-    /// Like [`CoordinatorLog::sync`], for a partition. Succeeds if the partition no longer exists.
-    ///
-    /// # Errors
-    /// `Retry`.
-    async fn sync(&self, partition: &Partition) -> Result<(), MarkerError> {
-        let _ = partition;
-        Ok(())
-    }
 }
 
 /// Failure of a request to the controller.

@@ -27,14 +27,9 @@ pub(crate) fn check_transactional_id(id: &str) -> Result<(), Error> {
     })
 }
 
-/// Returns whether the transactions of an id must survive a power failure as a whole. These are the
-/// ids of single tasks (`GROUP/TASK`), whose input is outside of the log and may be discarded after
-/// the commit.
-///
-/// Each step of such a transaction is synced before the next one: its partitions, its records, the
-/// decision, the markers.
-pub(crate) fn is_durable(id: &str) -> bool {
-    deployment_of(id).is_some_and(|(_, name)| name.contains('/'))
+/// Returns whether an id belongs to a deployment, an SQL statement or a resend.
+pub(crate) fn is_own(id: &str) -> bool {
+    deployment_of(id).is_some()
 }
 
 /// Returns whether an id chains its commits. Tasks do, because they repeat their work when they are

@@ -14,7 +14,7 @@ use millstream_txn::{
     NO_SEQUENCE, Now, Outcome, Partition, Shard, Transaction, VerificationRequest, Version, Waiter,
 };
 use millstream_types::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use millstream_types::{ErrorKind, LeaderEpoch, PartitionIndex};
+use millstream_types::{ErrorKind, LeaderEpoch, PartitionIndex, ProducerId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -91,17 +91,30 @@ impl Handle {
             expected,
             fresh: None,
         };
+        let has_client_id = |known: Transaction| !known.producer.is_own();
+        if reserved::is_own(id) && self.describe_transaction(id).is_ok_and(has_client_id) {
+            request.fresh = Some(self.fresh_id(id).await?);
+        }
         loop {
             match self
                 .decide(id, |shard, waiter, now| shard.init(&request, waiter, now))
                 .await
             {
                 Err(Error::Transaction(TxnError::IdsExhausted)) if request.fresh.is_none() => {
-                    request.fresh = Some(self.inner.producer_ids.next().await?);
+                    request.fresh = Some(self.fresh_id(id).await?);
                 }
                 answer => return answer,
             }
         }
+    }
+
+    async fn fresh_id(&self, id: &str) -> Result<ProducerId, Error> {
+        let fresh = self.inner.producer_ids.next().await?;
+        Ok(if reserved::is_own(id) {
+            fresh.as_own()
+        } else {
+            fresh
+        })
     }
 
     /// Checks that this node coordinates the transactional id. AddOffsetsToTxn needs this before it
@@ -260,6 +273,9 @@ impl Handle {
             version,
             fresh: None,
         };
+        if reserved::is_own(&request.id) && !identity.producer.is_own() {
+            request.fresh = Some(self.fresh_id(&request.id).await?);
+        }
         loop {
             match self
                 .decide(&transactional_producer.id, |shard, waiter, now| {
@@ -268,7 +284,7 @@ impl Handle {
                 .await
             {
                 Err(Error::Transaction(TxnError::IdsExhausted)) if request.fresh.is_none() => {
-                    request.fresh = Some(self.inner.producer_ids.next().await?);
+                    request.fresh = Some(self.fresh_id(&request.id).await?);
                 }
                 answer => return answer,
             }

@@ -5,10 +5,9 @@
 use crate::config::{ADD_RETRY_BACKOFF, INTERNAL_WAIT};
 use crate::error::Error;
 use crate::handle::Handle;
-use crate::markers::Step;
 use crate::remote::Stamp;
 use crate::remote::calls::{
-    AbortTransaction, CommitDurably, CommitOffsets, CommitTransaction, InitProducer, JoinAsAdmin,
+    AbortTransaction, CommitOffsets, CommitTransaction, InitProducer, JoinAsAdmin,
 };
 use crate::reserved;
 use crate::transactions::TransactionalProducer;
@@ -104,72 +103,39 @@ impl Handle {
         self.retry_while_concurrent(id, INTERNAL_WAIT, || {
             self.try_join(transactional_producer, partitions)
         })
-        .await?;
-        if reserved::is_durable(id) {
-            // Records that outlive the list of partitions would never get their marker.
-            // The list of a chain was synced before the markers of its commit.
-            let (slot, log) = self.inner.transactions.slot_and_log_of(id)?;
-            if !slot.query(id, |shard, _| shard.is_in_chain(id, partitions))? {
-                log.sync().await.map_err(|error| not_synced(id, &error))?;
-            }
-        }
-        Ok(())
+        .await
     }
 
-    /// EndTxn for the id of a single task: syncs the records of the open transaction and commits
-    /// it. Returns the identity for the next transaction after every marker is synced.
+    /// TxnOffsetCommit: adds offsets to the open transaction.
     ///
     /// # Errors
-    /// As [`Handle::end_transaction`]. After an error the transaction may be committed.
-    pub async fn commit_durably_as_admin(
-        &self,
-        transactional_producer: &TransactionalProducer,
-    ) -> Result<Identity, Error> {
-        let id = &transactional_producer.id;
-        let request = |_| CommitDurably(transactional_producer.clone());
-        let here = || self.commit_durably_here(transactional_producer);
-        self.inner.transactions.route(id, request, here).await
-    }
-
-    pub(crate) async fn commit_durably_here(
-        &self,
-        transactional_producer: &TransactionalProducer,
-    ) -> Result<Identity, Error> {
-        let id = &transactional_producer.id;
-        let partitions = self.describe_transaction(id)?.partitions;
-        for (_, synced) in self.inner.markers.on_leaders(Step::SYNC, partitions).await {
-            synced.map_err(|error| not_synced(id, &error))?;
-        }
-        let end = || self.end_transaction(transactional_producer, Outcome::Commit);
-        let identity = self.retry_while_concurrent(id, INTERNAL_WAIT, end).await?;
-        self.retry_while_concurrent(id, INTERNAL_WAIT, || async { self.check_ended(id) })
-            .await?;
-        Ok(identity)
-    }
-
-    /// TxnOffsetCommit and EndTxn: commits the open transaction together with these offsets.
-    /// Returns the identity for the next transaction after every partition has its marker, so that
-    /// readers of committed records see the result. If the markers take too long, the transaction
-    /// is committed nevertheless.
-    ///
-    /// # Errors
-    /// As [`Handle::commit_in_transaction`], including the error of any partition, and as
-    /// [`Handle::end_transaction`].
-    pub async fn commit_transaction_as_admin(
+    /// As [`Handle::commit_in_transaction`], including the error of any partition.
+    pub async fn add_offsets_as_admin(
         &self,
         transactional_producer: &TransactionalProducer,
         offsets: CommitRequest,
-    ) -> Result<Identity, Error> {
+    ) -> Result<(), Error> {
         let id = &transactional_producer.id;
         let request = |_| CommitOffsets(transactional_producer.clone(), offsets.clone());
         let here = || self.commit_offsets_here(transactional_producer, offsets.clone());
         // A task without offsets has appended records, so its transaction has begun.
-        if !offsets.topics.is_empty() || !reserved::is_chained(id) {
-            self.inner
-                .groups
-                .route(&offsets.group, request, here)
-                .await?;
+        if offsets.topics.is_empty() && reserved::is_chained(id) {
+            return Ok(());
         }
+        self.inner.groups.route(&offsets.group, request, here).await
+    }
+
+    /// EndTxn: commits the open transaction. Returns the identity for the next one after every
+    /// partition has its marker, so that readers of committed records see the result. If the markers
+    /// take too long, the transaction is committed nevertheless.
+    ///
+    /// # Errors
+    /// As [`Handle::end_transaction`].
+    pub async fn commit_transaction_as_admin(
+        &self,
+        transactional_producer: &TransactionalProducer,
+    ) -> Result<Identity, Error> {
+        let id = &transactional_producer.id;
         let request = |_| CommitTransaction(transactional_producer.clone());
         let here = || self.commit_here(transactional_producer);
         self.inner.transactions.route(id, request, here).await
@@ -252,12 +218,5 @@ impl Handle {
                 () = clock.sleep(ADD_RETRY_BACKOFF) => {}
             }
         }
-    }
-}
-
-fn not_synced(id: &str, error: &impl std::fmt::Display) -> Error {
-    Error::NotSynced {
-        id: id.to_owned(),
-        why: error.to_string(),
     }
 }

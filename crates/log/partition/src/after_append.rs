@@ -7,7 +7,6 @@ use crate::producer_checkpoint;
 use crate::producers::{aborted, expiry_timestamp, marker, sequenced, snapshot};
 use bytes::Bytes;
 use millstream_record::Batch;
-use millstream_runtime::waiting_for_files;
 use millstream_storage::{AbortedTxn, Appended as Placed, Log};
 use millstream_txn::{Completed, Producers};
 use millstream_types::{Offset, TimestampMs};
@@ -39,7 +38,7 @@ impl Written<'_> {
     }
 
     /// Updates everything that depends on the log end after an append, on leaders and followers:
-    /// aborted transactions, snapshots, the sync that the topic requires, and the replica state.
+    /// aborted transactions, snapshots and the replica state. The caller then syncs the log.
     pub(crate) async fn apply(
         &self,
         partition: &Arc<Partition>,
@@ -57,33 +56,15 @@ impl Written<'_> {
         snapshots
             .into_iter()
             .for_each(|(at, producers)| write_snapshot(partition, at, producers));
-        sync_due(partition).await?;
         partition.last_write.succeeded();
         {
             let mut replica = partition.replica.lock();
-            if replica.appended(self.placed.next_offset) {
-                partition.publish_high_watermark(&replica);
-            }
+            replica.written(self.placed.next_offset);
+            partition.count_synced(&mut replica);
         }
         partition.observers.note(true);
         Ok(())
     }
-}
-
-/// Syncs the log if the topic requires it before the response. After an error the log is reopened,
-/// because it has records that the replica state does not count.
-pub(crate) async fn sync_due(partition: &Partition) -> Result<(), millstream_storage::Error> {
-    let is_due = partition.log.unflushed_records() >= partition.log.config().flush_messages;
-    let synced = if is_due {
-        waiting_for_files(&partition.runtime.clock, partition.log.flush()).await
-    } else {
-        Ok(())
-    };
-    synced.inspect_err(|error| {
-        if partition.log.failure().is_none() {
-            partition.log.take_offline(&error.to_string());
-        }
-    })
 }
 
 /// Applies a batch to the producer state. Returns the transaction that it completes.

@@ -19,8 +19,8 @@ pub struct Config {
     pub open_parallel: usize,
     /// Interval of retention checks: Kafka's `log.retention.check.interval.ms`.
     pub retention_interval: Duration,
-    /// Interval of the flusher. It bounds the records that a power failure can lose and that
-    /// recovery has to check.
+    /// Interval of the flusher. It bounds the records that a power failure can lose in a topic that
+    /// does not sync each write, and that recovery has to check.
     pub flush_interval: Duration,
     /// Interval at which a failed disk is tested for writes.
     pub reopen_interval: Duration,
@@ -37,6 +37,8 @@ pub struct Config {
     pub replica_lag_max: Duration,
     /// Set if retention and compaction wait for [`crate::Partitions::set_readers`].
     pub has_readers: bool,
+    /// Set if the node deletes its data when it stops, so that no write waits for the disk.
+    pub is_temporary: bool,
     pub cleaner: CleanerConfig,
     pub scrub: ScrubConfig,
 }
@@ -125,6 +127,7 @@ impl Config {
             move_bytes_per_second: f64::MAX,
             replica_lag_max: Duration::from_secs(30),
             has_readers: false,
+            is_temporary: false,
             cleaner: CleanerConfig::new(),
             scrub: ScrubConfig::new(),
         }

@@ -65,6 +65,8 @@ pub struct FolderStatus {
     pub refusal: Option<String>,
     /// Set if the folder is offline or its disk hangs.
     pub is_broken: bool,
+    /// Median duration of the recent syncs of its logs. `None` if there were too few.
+    pub sync_time: Option<std::time::Duration>,
 }
 
 pub struct Folders {
@@ -235,6 +237,7 @@ impl Folders {
             failure: folder.failure(),
             refusal: folder.refusal().or_else(|| folder.stall(now)),
             is_broken: folder.is_broken(now),
+            sync_time: folder.syncs.median_time(now),
         };
         self.all.iter().map(status).collect()
     }

@@ -137,22 +137,25 @@ impl PartitionHandle {
         Appending::begin(partition, batches, &options)
     }
 
-    /// Waits until every in-sync replica has the appended records, for at most `limit` after
-    /// `begun`.
+    /// Waits until every in-sync replica has the records that were appended in a leader epoch before
+    /// an offset, for at most `limit` after `begun`.
     pub(crate) async fn wait_until_committed(
         &self,
-        appended: &Appended,
+        end: (LeaderEpoch, Offset),
         begun: Duration,
         limit: Duration,
     ) -> Result<(), Error> {
         let partition = &self.0;
         let confirmed = async {
             loop {
-                let mut waiting = partition.waiting_appends.add(appended.next_offset);
-                partition.check_open()?;
-                if self.is_committed(appended)? {
+                let mut waiting = partition.waiting_appends.add(end.1);
+                let is_committed = self.is_committed(end);
+                if matches!(is_committed, Ok(true)) {
                     return Ok(());
                 }
+                partition.check_open()?;
+                is_committed?;
+                partition.check_can_sync()?;
                 waiting.woken().await;
             }
         };
@@ -166,13 +169,16 @@ impl PartitionHandle {
     }
 
     /// Returns whether every in-sync replica has the appended records.
-    pub(crate) fn is_committed(&self, appended: &Appended) -> Result<bool, Error> {
+    pub(crate) fn is_committed(
+        &self,
+        (appended_in, end): (LeaderEpoch, Offset),
+    ) -> Result<bool, Error> {
         let replica = self.0.replica.lock();
         let local = replica.local();
         let leader = replica.assignment().leader;
         let epoch = replica.leader_epoch();
         // The removal of a replica begins the next epoch under the same leader.
-        if epoch != appended.leader_epoch && epoch != appended.leader_epoch.next() {
+        if epoch != appended_in && epoch != appended_in.next() {
             // Even if this broker leads again, a leader in between may have replaced the records.
             return Err(self.0.refused(millstream_replica::Error::NotLeader {
                 local,
@@ -181,7 +187,7 @@ impl PartitionHandle {
             }));
         }
         let committed = replica
-            .committed(appended.next_offset)
+            .committed(end)
             .map_err(|error| self.0.refused(error))?;
         Ok(committed == Committed::Yes)
     }
@@ -394,6 +400,7 @@ impl PartitionHandle {
     pub async fn reload(&self) -> Result<(), millstream_storage::Error> {
         let partition = &self.0;
         let (loaded, _) = producers::load(&partition.log).await?;
+        partition.sync_if_due().await?;
         {
             let mut producers = partition.producers.lock();
             *producers = loaded;

@@ -26,6 +26,9 @@ pub trait Readers: Send + Sync + 'static {
     /// Returns whether the cluster has created a compacted topic for itself.
     fn is_own(&self, topic: &str) -> bool;
 
+    /// Returns whether a deployment writes to the topic, or it is a table of SQL.
+    fn is_output(&self, topic: &str) -> bool;
+
     /// Returns whether one key can have different bytes, because its schema has several versions.
     fn has_key_versions(&self, topic: &str) -> bool;
 }

@@ -137,19 +137,6 @@ impl PartitionHandle {
         }
     }
 
-    /// Syncs the log if no other in-sync replica has its records, so that they survive a power
-    /// failure of this node.
-    ///
-    /// # Errors
-    /// Errors of the log.
-    pub async fn sync_if_alone(&self) -> Result<(), Error> {
-        if self.0.replica.lock().assignment().isr.len() > 1 {
-            return Ok(());
-        }
-        let synced = self.0.log.flush().await;
-        synced.map_err(|error| self.0.failed(error))
-    }
-
     /// Checks that the high watermark is known (KIP-207).
     ///
     /// # Errors

@@ -35,6 +35,7 @@ mod record_check;
 mod request;
 mod roles;
 mod service;
+mod sync;
 mod synced_topics;
 mod transactions;
 mod verified_reads;

@@ -121,7 +121,7 @@ fn spawn_flush_ms_timer(shared: &Arc<Shared>, folder: &Arc<Folder>) {
                 () = shutdown.requested() => return,
                 () = owned.runtime.clock.sleep(interval.clamp(FLUSH_CHECK_INTERVAL_MIN, owned.config.flush_interval)) => {}
             }
-            let due = all.iter().map(|handle| &handle.0.log).filter(|log| log.flush_due());
+            let due = all.iter().map(|handle| &handle.0.log).filter(|log| log.config().flush_messages > 1 && log.flush_due());
             for log in due {
                 log_flush_error(log.flush().await);
             }
@@ -279,16 +279,14 @@ pub(crate) async fn flush(shared: &Arc<Shared>, folder: &Arc<Folder>) {
     let unflushed = all
         .iter()
         .map(|handle| &handle.0.log)
-        .filter(|log| log.unflushed_records() > 0)
+        .filter(|log| needs_flush(log))
         .cloned();
-    // Logs with their own flush settings are synced one by one, so that their callers do not wait
-    // for a sync of the whole file system. With many such logs, the shared sync is faster.
-    let (mut individual, mut grouped): (Vec<Log>, Vec<Log>) =
+    // Logs whose writes can wait for a sync are flushed one by one, so that they do not wait for a
+    // sync of the whole file system.
+    let (mut individual, grouped): (Vec<Log>, Vec<Log>) =
         unflushed.partition(|log| log.config().flush_messages < i64::MAX);
-    if individual.len() >= GROUP_SYNC_LOGS_MIN {
-        grouped.append(&mut individual);
-    }
-    if grouped.len() >= GROUP_SYNC_LOGS_MIN || unchecked_bytes(&all) >= GROUP_SYNC_BYTES_MIN {
+    let is_large = !grouped.is_empty() && unchecked_bytes(&all) >= GROUP_SYNC_BYTES_MIN;
+    if grouped.len() >= GROUP_SYNC_LOGS_MIN || is_large {
         let outcomes =
             run_on_disk_pool(shared, async move { Log::flush_all(&grouped).await }).await;
         outcomes.into_iter().flatten().for_each(log_flush_error);
@@ -304,6 +302,15 @@ pub(crate) async fn flush(shared: &Arc<Shared>, folder: &Arc<Folder>) {
     if unchecked_bytes(&all) >= UNCHECKED_BYTES_MAX {
         checkpoint_now(shared, folder).await;
     }
+}
+
+/// A log that syncs every write needs a flush only to store a new leader epoch.
+fn needs_flush(log: &Log) -> bool {
+    let end = match log.config().flush_messages {
+        1 => log.synced_end(),
+        _ => log.log_end(),
+    };
+    log.recovery_point() < end
 }
 
 /// Runs `work` as one job on the disk pool. Returns `None` after a panic, which is logged.

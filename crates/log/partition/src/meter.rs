@@ -6,9 +6,9 @@ use crate::service::Shared;
 use millstream_telemetry::catalogue::{
     BYTES_IN, BYTES_OUT, CLEANER_UNCLEANABLE, EXPORTER_PARTITION_END, EXPORTER_PARTITION_START,
     FAILED_FETCH_REQUESTS, FAILED_PRODUCE_REQUESTS, FETCH_REQUESTS, LOG_DAMAGED_BATCHES, LOG_END,
-    LOG_SEGMENTS, LOG_SIZE, LOG_START, MESSAGES_IN, PRODUCE_REQUESTS,
+    LOG_FLUSH_TIME, LOG_SEGMENTS, LOG_SIZE, LOG_START, MESSAGES_IN, PRODUCE_REQUESTS,
 };
-use millstream_telemetry::{Counter, Metrics, Readings};
+use millstream_telemetry::{Counter, Histogram, Metrics, Readings};
 
 /// Counters of a topic, shared by its partitions.
 #[derive(Debug, Clone)]
@@ -20,6 +20,8 @@ pub struct Meter {
     pub failed_produce_requests: Counter,
     pub fetch_requests: Counter,
     pub failed_fetch_requests: Counter,
+    /// Shared by all topics.
+    pub(crate) sync_time: Histogram,
 }
 
 impl Meter {
@@ -33,6 +35,7 @@ impl Meter {
             failed_produce_requests: counter(&FAILED_PRODUCE_REQUESTS),
             fetch_requests: counter(&FETCH_REQUESTS),
             failed_fetch_requests: counter(&FAILED_FETCH_REQUESTS),
+            sync_time: metrics.histogram(&LOG_FLUSH_TIME, &[]),
         }
     }
 

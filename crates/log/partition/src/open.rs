@@ -86,21 +86,8 @@ pub(crate) async fn reopen(
 ) -> bool {
     let id = TopicPartition::new(topic.id, index);
     shared.partitions.write().remove(&id);
-    if !open_and_assign(
-        shared.clone(),
-        topic.clone(),
-        index,
-        ShutdownState::Known(recovery),
-    )
-    .await
-    {
-        return false;
-    }
-    let handle = match shared.partitions.read().get(&id) {
-        Some(Slot::Open(handle)) => handle.clone(),
-        Some(Slot::Failed(_)) | None => return false,
-    };
-    handle.0.log.rewrite_unsynced().await.is_ok()
+    let state = ShutdownState::Known(recovery);
+    open_and_assign(shared.clone(), topic.clone(), index, state).await
 }
 
 /// Opens the partition if necessary, and applies its state and options. Returns whether it is open
@@ -254,11 +241,10 @@ async fn open_partition(
         }
         opened => opened.map_err(failed)?,
     };
-    // The process may have been killed between a write and its sync. Readers must not see records
-    // that a power failure can still lose.
-    if log.unflushed_records() >= log.config().flush_messages {
-        log.flush().await.map_err(failed)?;
-    }
+    let is_reopened = matches!(shutdown_state, ShutdownState::Known(_)) && !recovery.clean;
+    sync_tail(&log, is_reopened, recovery)
+        .await
+        .map_err(failed)?;
     let high_watermark = check_end(shared, &log, (topic, index), (shutdown_state, recovery))
         .await
         .map_err(failed)?;
@@ -281,6 +267,26 @@ async fn open_partition(
         shared.cleaners.restore_offset(&partition);
     }
     Ok(partition)
+}
+
+/// Syncs the records that an earlier process or log left in the page cache, before readers get them.
+/// After a failed sync their pages count as written, so they are written again. A killed process may
+/// have had such a failure too.
+async fn sync_tail(log: &Log, is_reopened: bool, recovery: Recovery) -> Result<(), LogError> {
+    if is_reopened {
+        return log.rewrite_unsynced().await;
+    }
+    if log.unflushed_records() < log.config().flush_messages {
+        return Ok(());
+    }
+    if recovery.same_boot {
+        match log.rewrite_unsynced().await {
+            // A file system that copies on write has no room for that, but retention needs the log.
+            Err(error) if error.kind() == ErrorKind::Exhausted => {}
+            outcome => return outcome,
+        }
+    }
+    log.sync().await
 }
 
 /// Compares the end of an opened log with the offsets that it had before. Returns its last known
@@ -335,7 +341,8 @@ async fn continue_log(
     (recovery, replicas): (Recovery, usize),
 ) -> Result<(), LogError> {
     let is_power_lost = !recovery.clean && !recovery.same_boot;
-    if !is_power_lost || log.size() == 0 {
+    // A power failure takes no committed record from a log that syncs each write.
+    if !is_power_lost || log.size() == 0 || log.config().flush_messages == 1 {
         return log.continue_at(end, true).await;
     }
     // The power failure removed records that were not synced yet. Another replica may have them.

@@ -72,6 +72,10 @@ pub(crate) struct Partition {
     /// watermark: it decreases before the high watermark passes a transaction's first record, and
     /// increases after the high watermark has passed its marker.
     pub(crate) first_unstable: AtomicI64,
+    /// The same for the transactions of the cluster's own producers.
+    first_own_unstable: AtomicI64,
+    /// Set while a sync runs in the background.
+    pub(crate) is_syncing: AtomicBool,
     /// High watermark. Becomes [`Offset::NONE`] when the partition is closed, which wakes all
     /// waiting tasks.
     pub(crate) high_watermark: watch::Sender<Offset>,
@@ -149,7 +153,7 @@ impl Partition {
         let checkpointed_bytes = log.size();
         let replica = Replica::new(local, log.log_start(), log.log_end(), high_watermark);
         let high_watermark = watch::Sender::new(replica.high_watermark());
-        let first_unstable = producers.first_unstable().map_or(STABLE, |offset| offset.0);
+        let first = |offset: Option<Offset>| AtomicI64::new(offset.map_or(STABLE, |it| it.0));
         Ok(Arc::new(Self {
             id,
             topic,
@@ -170,13 +174,15 @@ impl Partition {
             isr_changes,
             backlogs: Mutex::default(),
             follower_fetched: Notify::new(),
+            first_unstable: first(producers.first_unstable()),
+            first_own_unstable: first(producers.first_own_unstable()),
             producers: Mutex::new(producers),
             producer_state_end,
             has_unindexed_aborts: AtomicBool::new(false),
             producer_checkpoint_offset: AtomicI64::new(producer_checkpoint_offset.0),
             producer_files: Arc::default(),
             checkpointed_bytes: AtomicU64::new(checkpointed_bytes),
-            first_unstable: AtomicI64::new(first_unstable),
+            is_syncing: AtomicBool::new(false),
             high_watermark,
             closed: AtomicBool::new(false),
             is_moving: AtomicBool::new(false),
@@ -203,6 +209,8 @@ impl Partition {
     ) -> Option<Change> {
         self.log.set_config(config.clone());
         let mut replica = self.replica.lock();
+        // The new options may ask for no sync.
+        self.count_synced(&mut replica);
         let change = replica.assign(assignment).ok()?;
         self.publish_high_watermark(&replica);
         self.notify_role_change(&replica, change);
@@ -241,6 +249,8 @@ impl Partition {
     pub(crate) fn update_first_unstable(&self, producers: &Producers) {
         let first = producers.first_unstable().map_or(STABLE, |offset| offset.0);
         self.first_unstable.store(first, Ordering::Release);
+        let own = producers.first_own_unstable().map_or(STABLE, |it| it.0);
+        self.first_own_unstable.store(own, Ordering::Release);
     }
 
     /// Updates the replica's log start offset after records were deleted.
@@ -279,11 +289,14 @@ impl Partition {
         let replica = self.replica.lock();
         let log_start = replica.log_start();
         let high_watermark = replica.high_watermark();
-        let first_unstable = Offset(self.first_unstable.load(Ordering::Acquire));
+        let stable = |first: &AtomicI64| {
+            high_watermark.min(Offset(first.load(Ordering::Acquire)).max(log_start))
+        };
         Bounds {
             log_start,
             local_start,
-            last_stable: high_watermark.min(first_unstable.max(log_start)),
+            last_stable: stable(&self.first_unstable),
+            own_stable: stable(&self.first_own_unstable),
             high_watermark,
             log_end: replica.log_end(),
             leader_epoch: replica.leader_epoch(),

@@ -25,6 +25,14 @@ impl PartitionHandle {
     }
 
     pub(crate) async fn read_in_any_role(&self, request: ReadRequest) -> Result<Read, Error> {
+        let mut read = self.read_with_aborted(request).await?;
+        if request.isolation == Isolation::ReadUncommitted {
+            self.0.keep_own(&mut read.aborted);
+        }
+        Ok(read)
+    }
+
+    async fn read_with_aborted(&self, request: ReadRequest) -> Result<Read, Error> {
         let partition = &*self.0;
         partition
             .replica
@@ -292,8 +300,7 @@ async fn read_cold(
         return Ok(None);
     };
     let mut aborted = Vec::new();
-    if request.isolation == Isolation::ReadCommitted && batches.iter().any(Batch::is_transactional)
-    {
+    if request.isolation != Isolation::LogEnd && batches.iter().any(Batch::is_transactional) {
         aborted = aborted_in(partition, cold.as_ref(), from..next).await?;
     }
     Ok(Some(Read {
@@ -353,12 +360,12 @@ impl Partition {
         }
         let read = || async {
             match isolation {
-                Isolation::ReadCommitted => {
+                Isolation::ReadCommitted | Isolation::ReadUncommitted => {
                     self.log
                         .read_committed(from, below, max_bytes, at_least_one)
                         .await
                 }
-                Isolation::ReadUncommitted | Isolation::LogEnd => self
+                Isolation::LogEnd => self
                     .log
                     .read(from, below, max_bytes, at_least_one)
                     .await

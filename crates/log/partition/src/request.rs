@@ -10,7 +10,7 @@ use std::io;
 use std::time::Duration;
 
 /// Time that internal appends wait for the in-sync replicas.
-const INTERNAL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const INTERNAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Source of an append, which decides the checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +86,8 @@ pub struct Bounds {
     pub local_start: Offset,
     /// Last stable offset: all records below it are committed or aborted.
     pub last_stable: Offset,
+    /// Like `last_stable`, for the transactions of the cluster's own producers.
+    pub own_stable: Offset,
     /// High watermark: every in-sync replica has all records below it.
     pub high_watermark: Offset,
     /// Log end offset.
@@ -101,7 +103,7 @@ impl Bounds {
     pub const fn end(&self, isolation: Isolation) -> Offset {
         match isolation {
             Isolation::LogEnd => self.log_end,
-            Isolation::ReadUncommitted => self.high_watermark,
+            Isolation::ReadUncommitted => self.own_stable,
             Isolation::ReadCommitted => self.last_stable,
         }
     }
@@ -112,7 +114,8 @@ impl Bounds {
 pub enum Isolation {
     /// Reads up to the log end offset. For replicas and coordinators.
     LogEnd,
-    /// Reads up to the high watermark.
+    /// Reads up to the high watermark, but treats the cluster's own transactions as `ReadCommitted`
+    /// does. Their results are then exactly once for a consumer with any settings.
     ReadUncommitted,
     /// Reads up to the last stable offset.
     ReadCommitted,
@@ -191,7 +194,7 @@ pub struct Read {
     pub len: usize,
     /// Offsets of the partition at the time of the read.
     pub bounds: Bounds,
-    /// Aborted transactions among the records, for a reader of committed records.
+    /// Aborted transactions among the records that the reader must skip.
     pub aborted: Vec<AbortedTxn>,
 }
 

@@ -12,7 +12,7 @@ use crate::folders::{health, log_dir_moves, scan};
 use crate::open::{self, PartitionOperation, ShutdownState};
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
-use crate::{Error, Meter, PartitionHandle, synced_topics, writer};
+use crate::{Error, Meter, PartitionHandle, sync, synced_topics, writer};
 use millstream_metadata::{Image, Topic, TopicChange};
 use millstream_replica::{Assignment, Change};
 use millstream_types::{LeaderEpoch, PartitionIndex, TopicPartition};
@@ -313,7 +313,10 @@ pub(crate) fn apply_assignment(shared: &Shared, partition: &Arc<Partition>) -> b
         has_eligible: !state.elr.is_empty(),
         offline: state.offline.clone(),
     };
-    match partition.assign(&assignment, &synced_topics::log_config(shared, topic)) {
+    let change = partition.assign(&assignment, &synced_topics::log_config(shared, topic));
+    // The new options may ask for a sync of earlier records.
+    sync::start(partition);
+    match change {
         Some(Change::Leads { epoch, .. }) => {
             shared.fetchers.forget(partition.id);
             begin_epoch(partition, epoch);

@@ -1,7 +1,7 @@
-//! Topics with `flush.messages=1`, whose replicas on this broker stay eligible as leaders after a
-//! power failure.
+//! Topics that sync every write, as they do by default. Their replicas on this broker stay eligible
+//! as leaders after a power failure.
 //!
-//! The option alone does not show that a replica has its records on disk: it may have been set a
+//! The option alone does not show that a replica has its records on disk: it may have changed a
 //! moment before the failure, or while the broker was down. The broker therefore stores a list of
 //! topics for its next registration. A topic enters the list after its logs were synced, and its
 //! logs sync every write until it has left the list.
@@ -9,9 +9,14 @@
 use crate::service::Shared;
 use crate::{Controller, roles};
 use millstream_metadata::{Topic, TopicFilter};
+use millstream_types::internal_topics::is_internal;
 use millstream_types::{TopicConfig, TopicId, TopicPartition};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Pause between two updates for each listed topic, because each one writes the whole list.
+const PAUSE_PER_TOPIC: Duration = Duration::from_micros(100);
 
 /// Reads the list of the previous process. Must run before logs are opened.
 pub(crate) async fn load(shared: &Shared) {
@@ -23,13 +28,25 @@ pub(crate) async fn load(shared: &Shared) {
 
 /// Returns the options for the logs of a topic.
 pub(crate) fn log_config(shared: &Shared, topic: &Topic) -> Arc<TopicConfig> {
-    if topic.config.flush_messages > 1 && shared.synced_topics.lock().contains(&topic.id) {
-        return Arc::new(TopicConfig {
-            flush_messages: 1,
-            ..(*topic.config).clone()
-        });
+    let flush_messages = if shared.config.is_temporary {
+        i64::MAX
+    } else if syncs(topic) || shared.synced_topics.lock().contains(&topic.id) {
+        1
+    } else {
+        topic.config.flush_messages
+    };
+    if flush_messages == topic.config.flush_messages {
+        return topic.config.clone();
     }
-    topic.config.clone()
+    Arc::new(TopicConfig {
+        flush_messages,
+        ..(*topic.config).clone()
+    })
+}
+
+/// The cluster's own state always syncs, because its loss would tear the transactions of all topics.
+fn syncs(topic: &Topic) -> bool {
+    topic.config.flush_messages == 1 || is_internal(&topic.name)
 }
 
 /// Starts the task that updates the list, if the node can be part of a cluster.
@@ -50,10 +67,15 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
         loop {
             let image = owned.image.borrow().clone();
             update(&owned, &*controller, &filter.apply(&image), &mut stored).await;
+            let next_change = async {
+                let count = u32::try_from(stored.len()).unwrap_or(u32::MAX);
+                owned.runtime.clock.sleep(PAUSE_PER_TOPIC * count).await;
+                changes.changed().await
+            };
             tokio::select! {
                 biased;
                 () = shutdown.requested() => return,
-                _ = changes.changed() => {}
+                _ = next_change => {}
             }
         }
     });
@@ -63,7 +85,7 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
 /// replica is always eligible.
 fn needs_entry(topic: &Topic) -> bool {
     let mut partitions = topic.partitions.iter();
-    topic.config.flush_messages == 1 && partitions.any(|partition| partition.replicas.len() > 1)
+    syncs(topic) && partitions.any(|partition| partition.replicas.len() > 1)
 }
 
 /// Brings the stored list in line with the `topics` that need an entry. After a failure, the next
@@ -85,7 +107,9 @@ async fn update(
             next.insert(topic.id);
         }
     }
-    if let Err(error) = controller.store_synced_topics(next.clone()).await {
+    if next != *stored
+        && let Err(error) = controller.store_synced_topics(next.clone()).await
+    {
         tracing::warn!(%error, "could not store the topics that stay eligible after a power failure");
         return;
     }
@@ -109,7 +133,7 @@ async fn sync_logs(shared: &Shared, topic: &Topic) -> bool {
         };
         // The task that applies images may not have reached this replica yet.
         roles::apply_assignment(shared, &replica.0);
-        if replica.0.log.flush().await.is_err() {
+        if replica.0.sync_if_due().await.is_err() {
             return false;
         }
     }

@@ -1,12 +1,18 @@
 //! Transactions in a partition: verification of their first batch, markers, and reads that skip
 //! aborted transactions.
 
+use crate::partition::Partition;
+use crate::request::INTERNAL_TIMEOUT;
 use crate::{
-    AbortedTxn, AppendOptions, Appended, Appending, Bounds, Error, Isolation, Origin,
-    PartitionHandle, ReadRequest,
+    AbortedTxn, AppendOptions, Appended, Appending, Bounds, Chunk, Error, Isolation, Origin,
+    PartitionHandle, Read, ReadRequest,
 };
-use millstream_record::{Batch, BatchBuilder, Codec};
-use millstream_txn::{Guard, Marker, SnapshotEntry, VerificationRequest, Version};
+use bytes::Bytes;
+use millstream_record::{Batch, BatchBuilder, Codec, check_stored};
+use millstream_storage::Error as LogError;
+use millstream_txn::{
+    Guard, Identity, Marker, Outcome, SnapshotEntry, VerificationRequest, Version,
+};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};
 
 impl PartitionHandle {
@@ -81,6 +87,86 @@ impl PartitionHandle {
         let (mut batches, read) = self.read_verified(request).await?;
         remove_aborted(&mut batches, &read.aborted);
         Ok((batches, read.bounds))
+    }
+
+    /// Leaves out the batches of a read's aborted transactions, for a consumer that ignores their
+    /// list. A marker stands in for the last batch, so that the consumer advances. kafkajs would
+    /// stall on an empty batch.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub async fn without_aborted(&self, read: Read) -> Result<Read, Error> {
+        let (mut batches, damage) = check_stored(self.bytes_of(&read).await?);
+        if let Some(damage) = damage.filter(|_| batches.is_empty()) {
+            return Err(self.0.failed(LogError::Corrupt {
+                path: self.folder().to_owned(),
+                position: 0,
+                offsets: None,
+                problem: damage.to_string(),
+            }));
+        }
+        let last = batches
+            .last()
+            .filter(|last| is_aborted(last, &read.aborted));
+        let stand_in = last.map(|last| {
+            let marker = Marker {
+                producer: last.producer_id(),
+                epoch: last.producer_epoch(),
+                coordinator_epoch: 0,
+                outcome: Outcome::Abort,
+            };
+            let offset = Offset(last.next_offset().0 - 1);
+            marker_batch_at(
+                &marker,
+                last.max_timestamp(),
+                offset,
+                last.partition_leader_epoch(),
+            )
+        });
+        batches.retain(|batch| !is_aborted(batch, &read.aborted));
+        batches.extend(stand_in);
+        let parts = Vec::from_iter(batches.into_iter().map(Batch::into_bytes));
+        let bytes = Bytes::from(parts.concat());
+        Ok(Read {
+            len: bytes.len(),
+            records: vec![Chunk::Bytes(bytes)],
+            aborted: Vec::new(),
+            bounds: read.bounds,
+        })
+    }
+
+    /// Waits until every in-sync replica has the batches of an open transaction before `sequence`.
+    /// Returns false if the log lacks some, because they were lost with a leader or a disk.
+    ///
+    /// # Errors
+    /// As [`PartitionHandle::append`].
+    pub async fn settle(&self, identity: Identity, sequence: i32) -> Result<bool, Error> {
+        let partition = &self.0;
+        let epoch = self.bounds().leader_epoch;
+        self.check_leads(epoch)?;
+        let end = partition.producers.lock().end_of(identity, sequence);
+        let end = end.map_err(|source| Error::Producer {
+            name: partition.name.clone(),
+            source,
+        })?;
+        let Some(end) = end else { return Ok(false) };
+        let now = partition.runtime.clock.elapsed();
+        let committed = self.wait_until_committed((epoch, end), now, INTERNAL_TIMEOUT);
+        committed.await.map(|()| true)
+    }
+}
+
+impl Partition {
+    /// Keeps the aborted transactions that the cluster itself has written. Their producer ids show
+    /// that from release 0.5 on; before, only the topic does.
+    pub(crate) fn keep_own(&self, aborted: &mut Vec<AbortedTxn>) {
+        let is_output = || {
+            let readers = self.readers.as_ref().and_then(|port| port.borrow().clone());
+            readers.is_some_and(|readers| readers.is_output(&self.topic))
+        };
+        if aborted.iter().any(|txn| !txn.producer.is_own()) && !is_output() {
+            aborted.retain(|txn| txn.producer.is_own());
+        }
     }
 }
 

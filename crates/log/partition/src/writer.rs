@@ -12,13 +12,13 @@
 //!
 //! Dropping a caller's future loses no append: a drain that blocks never belongs to that future.
 
-use crate::after_append::{Written, apply_batch, sync_due};
+use crate::after_append::{Written, apply_batch};
 use crate::config::{APPENDS_QUEUED_MAX, WRITE_BYTES_MAX};
 use crate::folders::health;
 use crate::handle::PartitionHandle;
 use crate::partition::Partition;
 use crate::producers::{marker, sequenced};
-use crate::{AppendOptions, Appended, Error, Origin, record_check};
+use crate::{AppendOptions, Appended, Error, Origin, record_check, sync};
 use millstream_record::Batch;
 use millstream_replica::Acks;
 use millstream_runtime::Pause;
@@ -127,37 +127,42 @@ impl Appending {
         }
     }
 
-    /// Like [`Appending::write`], for a caller that waits only for this append: a sync that the
-    /// topic requires runs on this thread.
-    pub fn write_and_sync(&mut self) {
-        if let Some(turn) = self.turn.take() {
-            let disk = self.partition.runtime.disk.clone();
-            let mut turn = Some(turn);
-            disk.with_inline_sync(&mut || turn.take().into_iter().for_each(Turn::drain));
-        }
-    }
-
-    /// Waits until the append is in the log and, for acks=all, on every in-sync replica.
+    /// Waits until the append is in the log and, for acks=all, on the disk of every in-sync replica.
     ///
     /// # Errors
     /// As [`PartitionHandle::append`].
     pub async fn done(mut self) -> Result<Appended, Error> {
+        let appended = self.written().await?;
+        let partition = &self.partition;
+        // The waits are boxed to keep the future small.
+        if self.acks == Acks::All {
+            let handle = self.partition();
+            let end = (appended.leader_epoch, appended.next_offset);
+            if !handle.is_committed(end)? {
+                Box::pin(handle.wait_until_committed(end, self.begun, self.timeout)).await?;
+            }
+        } else if self.acks == Acks::Leader
+            && partition.log.config().is_flush_messages_set
+            && partition.is_sync_due()
+        {
+            // As in Kafka, the option also holds for acks=1.
+            let synced = Box::pin(partition.log.sync()).await;
+            synced.map_err(|error| partition.failed(error))?;
+        }
+        Ok(appended)
+    }
+
+    /// Like [`Appending::done`], but waits only for the leader's page cache. Call it at most once.
+    ///
+    /// # Errors
+    /// As [`PartitionHandle::append`].
+    pub async fn written(&mut self) -> Result<Appended, Error> {
         self.write();
-        let closed = |_| {
+        (&mut self.answered).await.unwrap_or_else(|_| {
             Err(Error::Closed {
                 name: self.partition.name.clone(),
             })
-        };
-        let appended = (&mut self.answered).await.unwrap_or_else(closed)?;
-        if self.acks == Acks::All {
-            let handle = self.partition();
-            if !handle.is_committed(&appended)? {
-                // Boxed to keep the future small. A partition without other replicas never gets
-                // here.
-                Box::pin(handle.wait_until_committed(&appended, self.begun, self.timeout)).await?;
-            }
-        }
-        Ok(appended)
+        })
     }
 }
 
@@ -324,9 +329,8 @@ async fn write(partition: &Arc<Partition>, mut entries: VecDeque<Entry>) {
             duplicates,
         } = accept(partition, &mut entries);
         write_accepted(partition, epoch, new).await;
-        if !duplicates.is_empty() {
-            // Boxed because it is rare, to keep the future of every append small.
-            Box::pin(answer_duplicates(partition, duplicates)).await;
+        for entry in duplicates {
+            answer_duplicate(partition, entry);
         }
     }
 }
@@ -340,7 +344,7 @@ async fn write_copy(partition: &Arc<Partition>, entry: Entry) {
     if entry.batches.first().map(Batch::base_offset) == Some(partition.log.log_end()) {
         write_accepted(partition, epoch, vec![entry]).await;
     } else {
-        answer_duplicates(partition, vec![entry]).await;
+        answer_duplicate(partition, entry);
     }
 }
 
@@ -502,17 +506,7 @@ fn check_producers(partition: &Partition, entry: &mut Entry) -> Result<(), Error
     Ok(())
 }
 
-/// Answers appends whose batches are already in the log. The first attempt may have been
-/// interrupted before the sync that the topic requires, so the sync is repeated.
-async fn answer_duplicates(partition: &Arc<Partition>, entries: Vec<Entry>) {
-    match sync_due(partition).await {
-        Ok(()) => entries
-            .into_iter()
-            .for_each(|entry| answer_duplicate(partition, entry)),
-        Err(error) => refuse(partition, entries, error),
-    }
-}
-
+/// Answers an append whose batches are already in the log.
 fn answer_duplicate(partition: &Partition, entry: Entry) {
     let bounds = partition.bounds();
     let log_append_time = partition.log.config().log_append_time;
@@ -561,7 +555,7 @@ async fn write_each(partition: &Arc<Partition>, entries: Vec<Entry>) {
         let checked = check_replica(partition, &entry)
             .and_then(|epoch| check_producers(partition, &mut entry).map(|()| epoch));
         match checked {
-            Ok(_) if entry.batches.is_empty() => answer_duplicates(partition, vec![entry]).await,
+            Ok(_) if entry.batches.is_empty() => answer_duplicate(partition, entry),
             Ok(epoch) => {
                 if let Err((error, entries)) = try_write(partition, epoch, vec![entry]).await {
                     refuse(partition, entries, error);
@@ -626,6 +620,7 @@ async fn try_write(
     .await
     {
         Ok(()) => {
+            sync::start(partition);
             answer_all(partition, entries, &batches, &placed, epoch);
             Ok(())
         }

@@ -10,4 +10,5 @@ mod node;
 mod partitions;
 mod recovery;
 mod replication;
+mod syncs;
 mod transactions;

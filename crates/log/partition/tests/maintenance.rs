@@ -250,7 +250,7 @@ async fn fail_a_sync(node: &Node, disk: &SimDisk, fault: Fault) {
 async fn a_failed_log_is_reopened_automatically() {
     for fault in [Fault::WriteError, Fault::Full] {
         let disk = Arc::new(SimDisk::new());
-        let node = Node::start(&disk, image(&[])).await;
+        let node = Node::start(&disk, image(&[node::UNSYNCED])).await;
         for number in 0..3 {
             node.append(sequenced(7, 0, number, &["a"])).await.unwrap();
         }
@@ -299,17 +299,17 @@ async fn a_failed_log_is_reopened_automatically() {
             "a stale partition handle must be refused: {refused}"
         );
         node.stop().await;
-        let node = Node::start(&disk, image(&[])).await;
+        let node = Node::start(&disk, image(&[node::UNSYNCED])).await;
         assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "a", "a", "b"]));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn group_sync_skips_logs_with_their_own_flush_settings() {
-    let mut image = image(&[]);
+    let mut image = image(&[node::UNSYNCED]);
     let other = TopicId(Uuid::from_u128(0x7002));
     let prompt = TopicId(Uuid::from_u128(0x7003));
-    add_topic(&mut image, other, "other", &[]);
+    add_topic(&mut image, other, "other", &[node::UNSYNCED]);
     add_topic(&mut image, prompt, "prompt", &[("flush.messages", "1000")]);
     let node = Node::start(&Arc::new(SimDisk::new()), image).await;
     let synced = async |bytes: usize| {
@@ -337,54 +337,11 @@ async fn group_sync_skips_logs_with_their_own_flush_settings() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn group_sync_includes_many_logs_with_their_own_flush_settings() {
-    let mut image = image(&[]);
-    let prompt: Vec<TopicId> = (0..16)
-        .map(|number| TopicId(Uuid::from_u128(0x8000 + number)))
-        .collect();
-    for (number, topic) in prompt.iter().enumerate() {
-        add_topic(
-            &mut image,
-            *topic,
-            &format!("prompt-{number}"),
-            &[("flush.messages", "1000")],
-        );
-    }
-    let node = Node::start(&Arc::new(SimDisk::new()), image).await;
-    for (count, syncs) in [(15, 15), (16, 1)] {
-        let before = node.metrics.histogram(&LOG_FLUSH_TIME, &[]).count();
-        let mut handles = Vec::new();
-        for topic in &prompt[..count] {
-            let handle = node
-                .partitions
-                .get(TopicPartition::new(*topic, PartitionIndex(0)))
-                .unwrap();
-            handle
-                .append(vec![batch(&["a"])], AppendOptions::new(Origin::Client))
-                .await
-                .unwrap();
-            handles.push(handle);
-        }
-        node.partitions.flush_now().await;
-        assert!(
-            handles
-                .iter()
-                .all(|handle| handle.log().unflushed_records() == 0)
-        );
-        assert_eq!(
-            node.metrics.histogram(&LOG_FLUSH_TIME, &[]).count() - before,
-            syncs,
-            "{count} logs"
-        );
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_failed_sync_takes_one_log_offline_and_no_other() {
     let disk = Arc::new(SimDisk::new());
-    let mut image = image(&[]);
+    let mut image = image(&[node::UNSYNCED]);
     let other = TopicId(Uuid::from_u128(0x7002));
-    add_topic(&mut image, other, "other", &[]);
+    add_topic(&mut image, other, "other", &[node::UNSYNCED]);
     let node = Node::start(&disk, image).await;
     node.append(batch(&["a"])).await.unwrap();
     fail_a_sync(&node, &disk, Fault::WriteError).await;
@@ -410,7 +367,7 @@ async fn a_failed_sync_takes_one_log_offline_and_no_other() {
 #[tokio::test(start_paused = true)]
 async fn a_topic_deleted_while_its_log_is_offline_stays_deleted() {
     let disk = Arc::new(SimDisk::new());
-    let node = Node::start(&disk, image(&[])).await;
+    let node = Node::start(&disk, image(&[node::UNSYNCED])).await;
     node.append(batch(&["a"])).await.unwrap();
     fail_a_sync(&node, &disk, Fault::WriteError).await;
     node.decide(&[Record::RemoveTopic { topic: TOPIC }]).await;

@@ -1,6 +1,6 @@
 //! Folders and files that were deleted while the node was down: no offset is handed out twice.
 
-use crate::node::{Node, T0, TOPIC, add_topic, batch, image, pairs, values};
+use crate::node::{Node, T0, TOPIC, UNSYNCED, add_topic, batch, image, pairs, values};
 use millstream_metadata::Record;
 use millstream_partition::{Error, ReadRequest};
 use millstream_runtime::{Disk, SimDisk};
@@ -75,7 +75,7 @@ async fn a_topic_that_was_created_again_starts_at_zero() {
 #[tokio::test]
 async fn offsets_that_a_power_failure_removed_are_skipped() {
     let disk = Arc::new(SimDisk::new());
-    let node = Node::start(&disk, image(&[])).await;
+    let node = Node::start(&disk, image(&[UNSYNCED])).await;
     append(&node).await;
     node.partitions.flush_now().await;
     node.partitions.checkpoint_now().await;
@@ -84,7 +84,7 @@ async fn offsets_that_a_power_failure_removed_are_skipped() {
     disk.crash(|_| 0);
     node.kill().await;
     disk.crash(|_| 0);
-    let node = Node::after_power_cut(&disk, image(&[])).await;
+    let node = Node::after_power_cut(&disk, image(&[UNSYNCED])).await;
     assert_eq!(
         (append(&node).await, node.partitions.problem(T0)),
         (2, None)

@@ -23,6 +23,8 @@ use uuid::Uuid;
 
 pub const ME: BrokerId = BrokerId(1);
 pub const TOPIC: TopicId = TopicId(Uuid::from_u128(0x7001));
+/// Lets writes return before their sync, as Kafka does by default.
+pub const UNSYNCED: (&str, &str) = ("flush.messages", "9223372036854775807");
 pub const T0: TopicPartition = TopicPartition::new(TOPIC, PartitionIndex(0));
 
 pub struct Node {

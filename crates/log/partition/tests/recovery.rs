@@ -336,16 +336,20 @@ async fn recovery_reads_only_from_the_checkpoint_on() {
     }
     let size = node.t0().size();
     node.kill().await;
-    disk.record_reads();
-    let node = Node::start(&disk, image(&[])).await;
-    let read = log_bytes_read(&disk);
-    assert!(
-        read < 3 * (size - after) + 20_000,
-        "{read} bytes of {size}, of which {} came after",
-        size - after
-    );
-    world.check_duplicates(&node.t0(), 1).await;
-    node.kill().await;
+    // A log that syncs each write also finds these records and writes them again.
+    for (options, passes) in [(&[node::UNSYNCED][..], 3), (&[], 6)] {
+        let disk = Arc::new(disk.after_power_cut(|most| most));
+        disk.record_reads();
+        let node = Node::start(&disk, image(options)).await;
+        let read = log_bytes_read(&disk);
+        assert!(
+            read < passes * (size - after) + 20_000,
+            "{read} bytes of {size}, of which {} came after",
+            size - after
+        );
+        world.check_duplicates(&node.t0(), 1).await;
+        node.kill().await;
+    }
 }
 
 #[tokio::test]
@@ -353,7 +357,7 @@ async fn producer_state_omits_records_lost_in_a_power_cut() {
     for seed in millstream_testing::seeds(SEEDS).iter() {
         let disk = Arc::new(SimDisk::new());
         let mut world = Simulation::new(seed);
-        let node = Node::start(&disk, image(&[])).await;
+        let node = Node::start(&disk, image(&[node::UNSYNCED])).await;
         for _ in 0..60 {
             world.step(&node).await;
         }
@@ -361,8 +365,9 @@ async fn producer_state_omits_records_lost_in_a_power_cut() {
         let cut =
             Arc::new(disk.after_power_cut(|most| random.below(most.saturating_add(1)).min(most)));
         node.kill().await;
-        let whole = Node::after_power_cut(&without_snapshots(&cut).await, image(&[])).await;
-        let node = Node::after_power_cut(&cut, image(&[])).await;
+        let whole =
+            Node::after_power_cut(&without_snapshots(&cut).await, image(&[node::UNSYNCED])).await;
+        let node = Node::after_power_cut(&cut, image(&[node::UNSYNCED])).await;
         assert_eq!(facts(&node).await, facts(&whole).await, "seed {seed}");
         node.kill().await;
         whole.kill().await;

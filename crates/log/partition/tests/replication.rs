@@ -12,7 +12,7 @@ mod moves;
 mod restarts;
 mod stuck_disk;
 
-use crate::node::{batch, sequenced};
+use crate::node::{UNSYNCED, batch, sequenced};
 use cluster::{A, B, C, Cluster, T, U, content, until};
 use millstream_partition::{
     AppendOptions, ChangedPartitions, FetchPosition, FollowerFetch, Isolation, Origin, ReadRequest,
@@ -427,7 +427,7 @@ async fn a_broken_disk_of_one_replica_concerns_no_other() {
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_returns_without_its_newest_records_does_not_lead() {
     for fault in [Fault::Missing, Fault::WriteError] {
-        let cluster = Cluster::start(&[A, B], &[]).await;
+        let cluster = Cluster::start(&[A, B], &[UNSYNCED]).await;
         cluster.produce(A, &["acknowledged"]).await;
         cluster.disk(A).set_fault(Some(fault));
         cluster.partitions(A).reopen_failed_now().await;

@@ -243,7 +243,7 @@ async fn open_and_aborted_transactions_survive_kill_and_restart() {
 async fn aborted_transactions_match_the_log_after_a_power_cut() {
     for seed in 0..40u64 {
         let disk = Arc::new(SimDisk::new());
-        let node = Node::start(&disk, image(&[])).await;
+        let node = Node::start(&disk, image(&[crate::node::UNSYNCED])).await;
         let mut drawn = seed;
         let mut draw = |bound: u64| {
             drawn = drawn
@@ -268,7 +268,7 @@ async fn aborted_transactions_match_the_log_after_a_power_cut() {
         let before = node.committed().await;
         let cut = Arc::new(disk.after_power_cut(&mut draw));
         node.kill().await;
-        let node = Node::after_power_cut(&cut, image(&[])).await;
+        let node = Node::after_power_cut(&cut, image(&[crate::node::UNSYNCED])).await;
         let after = node.committed().await;
         assert_eq!(
             after,
@@ -472,4 +472,58 @@ async fn a_cold_read_finds_an_abort_while_its_marker_leaves_the_disk() {
         };
         assert_eq!(log.read(request).await.unwrap().aborted.len(), aborts);
     }
+}
+
+#[tokio::test]
+async fn no_reader_gets_the_open_or_aborted_records_of_an_own_producer() {
+    let one_segment = image(&[("segment.ms", "9223372036854775807")]);
+    let node = Node::start(&Arc::new(SimDisk::new()), one_segment).await;
+    let own = ProducerId(2).as_own().0;
+    let uncommitted = async || {
+        let request = ReadRequest {
+            isolation: Isolation::ReadUncommitted,
+            ..ReadRequest::new(Offset(0), 1 << 20)
+        };
+        let read = node.t0().read(request).await.unwrap();
+        let read = node.t0().without_aborted(read).await.unwrap();
+        let batches = millstream_record::split(read.records[0].read().await.unwrap()).unwrap();
+        let latest = TimeQuery::Latest(Isolation::ReadUncommitted);
+        let end = node.t0().offset_on_replica(latest).await.unwrap().unwrap();
+        assert_eq!(batches.last().unwrap().next_offset(), end.offset);
+        let visible = batches
+            .iter()
+            .filter(|it| !it.is_control() && it.record_count() > 0);
+        Vec::from_iter(visible.map(|it| it.base_offset().0))
+    };
+    node.write_transactional(1, 0, 0).await;
+    node.write_transactional(own, 0, 0).await;
+    node.write_transactional(1, 0, 1).await;
+    assert_eq!(uncommitted().await, [0]);
+    node.end(own, 1, Outcome::Abort).await;
+    node.end(1, 1, Outcome::Abort).await;
+    assert_eq!(uncommitted().await, [0, 2], "a client's stay, as in Kafka");
+    let committed = node.write_transactional(own, 1, 0).await;
+    node.end(own, 2, Outcome::Commit).await;
+    assert_eq!(uncommitted().await, [0, 2, committed]);
+}
+
+#[tokio::test]
+async fn a_transaction_settles_only_with_all_its_batches() {
+    let disk = Arc::new(SimDisk::new());
+    let image = || image(&[crate::node::UNSYNCED]);
+    let identity = millstream_txn::Identity {
+        producer: ProducerId(1),
+        epoch: ProducerEpoch(0),
+    };
+    let node = Node::start(&disk, image()).await;
+    assert!(!node.t0().settle(identity, 1).await.unwrap());
+    node.write_transactional(1, 0, 0).await;
+    node.partitions.flush_now().await;
+    node.write_transactional(1, 0, 1).await;
+    assert!(node.t0().settle(identity, 2).await.unwrap());
+    let node = Node::after_power_cut(&Arc::new(disk.after_power_cut(|_| 0)), image()).await;
+    assert!(!node.t0().settle(identity, 2).await.unwrap());
+    node.end(1, 1, Outcome::Abort).await;
+    let fenced = node.t0().settle(identity, 1).await;
+    assert!(matches!(fenced, Err(Error::Producer { .. })));
 }

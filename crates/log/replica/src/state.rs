@@ -13,7 +13,7 @@ pub enum Acks {
     None,
     /// Response after the leader has written the batch.
     Leader,
-    /// Response after all in-sync replicas have the batch.
+    /// Response after all in-sync replicas have the batch on disk.
     All,
 }
 
@@ -33,6 +33,9 @@ pub struct Replica {
     assignment: Assignment,
     log_start: Offset,
     log_end: Offset,
+    /// End of the local records that count for the high watermark: those on disk, or all if the
+    /// topic does not wait for the disk. Followers fetch up to `log_end` meanwhile.
+    synced_end: Offset,
     high_watermark: Offset,
     /// Log end offset at which the leader began its epoch.
     epoch_start: Offset,
@@ -68,6 +71,7 @@ impl Replica {
             assignment,
             log_start,
             log_end,
+            synced_end: log_end,
             high_watermark,
             epoch_start: log_end,
             followers: Followers::default(),
@@ -118,7 +122,7 @@ impl Replica {
         })
     }
 
-    /// Advances the high watermark to the lowest log end of the in-sync replicas. It never goes
+    /// Advances the high watermark to the lowest synced end of the in-sync replicas. It never goes
     /// back, and it does not move while fewer than the minimum are in sync (KIP-966). Returns
     /// whether it moved.
     ///
@@ -138,7 +142,7 @@ impl Replica {
         });
         let lowest = counted
             .map(|(_, follower)| follower.log_end)
-            .fold(self.log_end, Offset::min);
+            .fold(self.synced_end, Offset::min);
         let moved = lowest > self.high_watermark;
         self.high_watermark = self.high_watermark.max(lowest);
         moved
@@ -222,10 +226,21 @@ impl Replica {
         Ok(())
     }
 
-    /// Updates the log end after a local append. Returns whether the high watermark moved.
-    pub fn appended(&mut self, log_end: Offset) -> bool {
+    /// Updates the log end after a local append. Its records count after [`Replica::synced`].
+    pub const fn written(&mut self, log_end: Offset) {
         self.log_end = log_end;
+    }
+
+    /// Counts the local records before `end`. Returns whether the high watermark moved.
+    pub fn synced(&mut self, end: Offset) -> bool {
+        self.synced_end = self.synced_end.max(end).min(self.log_end);
         self.advance()
+    }
+
+    /// Updates the log end with records that count at once. Returns whether the high watermark moved.
+    pub fn appended(&mut self, log_end: Offset) -> bool {
+        self.written(log_end);
+        self.synced(log_end)
     }
 
     /// Updates the log end after a local truncation. If a replica lost its oldest records and
@@ -233,6 +248,7 @@ impl Replica {
     pub fn truncated(&mut self, log_end: Offset) {
         self.log_start = self.log_start.min(log_end);
         self.log_end = log_end;
+        self.synced_end = self.synced_end.min(log_end);
         self.high_watermark = self.high_watermark.min(log_end);
     }
 
@@ -264,6 +280,7 @@ impl Replica {
     pub fn start_at(&mut self, log_start: Offset) {
         self.log_start = self.log_start.max(log_start);
         self.log_end = self.log_end.max(self.log_start);
+        self.synced_end = self.synced_end.max(self.log_start);
         self.high_watermark = self.high_watermark.max(self.log_start);
     }
 

@@ -117,8 +117,11 @@ struct State {
     /// Segments by base offset; never empty. The last one is active.
     segments: BTreeMap<Offset, Arc<Segment>>,
     log_start: Offset,
-    /// Records below this offset are synced.
+    /// Records below this offset are synced, and the epochs file covers them.
     recovery_point: Offset,
+    /// End of the last [`Log::sync`]. It is ahead of the recovery point while the epochs file lacks
+    /// an epoch.
+    synced_to: Offset,
     stored: Checkpoint,
     /// Offsets whose records are missing, in order: see [`Log::missing`].
     missing: Vec<Range<Offset>>,
@@ -222,6 +225,12 @@ impl Log {
     }
 
     /// Returns the offset below which all records are synced.
+    #[must_use]
+    pub fn synced_end(&self) -> Offset {
+        self.0.state.lock().synced_end()
+    }
+
+    /// Returns the offset at which a recovery starts after the next checkpoint.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         self.0.state.lock().recovery_point
@@ -347,6 +356,10 @@ impl State {
         })
     }
 
+    fn synced_end(&self) -> Offset {
+        self.synced_to.max(self.recovery_point)
+    }
+
     /// Returns whether the folder has unsynced directory entries, which a power failure can remove.
     const fn folder_is_unsynced(&self) -> bool {
         self.folder_changes != self.folder_synced
@@ -427,6 +440,10 @@ impl Shared {
 
     /// Writes the epochs file if it is out of date.
     async fn store_epochs(&self) -> Result<(), Error> {
+        // A checkpoint can hold the lock for seconds, and syncs wait behind the caller.
+        if !self.state.lock().epochs_unstored {
+            return Ok(());
+        }
         let _checkpointer = self.checkpointer.lock().await;
         let epochs = {
             let state = self.state.lock();

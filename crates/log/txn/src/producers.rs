@@ -20,7 +20,7 @@
 
 use crate::marker::{Marker, Outcome, Version};
 use crate::verification::{Guard, VerificationRequest, Verifications};
-use crate::{Error, FullProducerState, ProducerState, SnapshotEntry};
+use crate::{Error, FullProducerState, Identity, ProducerState, SnapshotEntry};
 use millstream_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use std::collections::BTreeMap;
 
@@ -103,8 +103,8 @@ pub struct Producers {
     /// Open transactions by first offset.
     open: BTreeMap<Offset, ProducerId>,
     /// Transactions whose marker may still be above the high watermark: first offset to marker
-    /// offset.
-    ended: BTreeMap<Offset, Offset>,
+    /// offset, and whether the producer may be one of the cluster's own.
+    ended: BTreeMap<Offset, (Offset, bool)>,
     verifications: Verifications,
 }
 
@@ -250,7 +250,8 @@ impl Producers {
         self.verifications.end_before(marker.producer, marker.epoch);
         let first_offset = state.end(marker, timestamp)?;
         self.open.remove(&first_offset);
-        self.ended.insert(first_offset, offset);
+        self.ended
+            .insert(first_offset, (offset, marker.producer.is_own()));
         let last_stable = self.open.keys().next().copied().unwrap_or(offset + 1);
         let Marker {
             producer, outcome, ..
@@ -268,7 +269,8 @@ impl Producers {
     /// them.
     pub fn replicated_to(&mut self, high_watermark: Offset) {
         if !self.ended.is_empty() {
-            self.ended.retain(|_, marker| *marker >= high_watermark);
+            self.ended
+                .retain(|_, (marker, _)| *marker >= high_watermark);
         }
     }
 
@@ -278,6 +280,36 @@ impl Producers {
         let open = self.open.keys().next();
         let ended = self.ended.keys().next();
         open.into_iter().chain(ended).min().copied()
+    }
+
+    /// Like [`Self::first_unstable`], among the cluster's own producers. All readers stop before it.
+    #[must_use]
+    pub fn first_own_unstable(&self) -> Option<Offset> {
+        let open = self.open.iter().find(|(_, producer)| producer.is_own());
+        let ended = self.ended.iter().find(|(_, (_, is_own))| *is_own);
+        let firsts = [
+            open.map(|(first, _)| *first),
+            ended.map(|(first, _)| *first),
+        ];
+        firsts.into_iter().flatten().min()
+    }
+
+    /// Returns the offset after the records of an open transaction, if the log has all of them
+    /// before `sequence`. A partition accepts no gap in the sequences of such a producer.
+    ///
+    /// # Errors
+    /// `InvalidProducerEpoch`.
+    pub fn end_of(&self, identity: Identity, sequence: i32) -> Result<Option<Offset>, Error> {
+        let Identity { producer, epoch } = identity;
+        self.check_epoch(producer, epoch)?;
+        let is_whole = |state: &&ProducerState| {
+            self.is_open(producer, epoch)
+                && state.last_sequence().map(next_sequence) == Some(sequence)
+        };
+        let state = self.states.get(&producer).filter(is_whole);
+        Ok(state
+            .and_then(ProducerState::last_offset)
+            .map(|last| last + 1))
     }
 
     /// Removes producers that were idle for `expiration_ms` (`producer.id.expiration.ms`) and
@@ -326,7 +358,7 @@ impl Producers {
             ended: self
                 .ended
                 .iter()
-                .map(|(first, marker)| (*first, *marker))
+                .map(|(first, (marker, _))| (*first, *marker))
                 .collect(),
         }
     }
@@ -340,8 +372,11 @@ impl Producers {
             .iter()
             .map(|one| (one.producer_id, ProducerState::from_memory(one)))
             .collect();
+        let ended = memory.ended.iter();
         Self {
-            ended: memory.ended.iter().copied().collect(),
+            ended: ended
+                .map(|(first, marker)| (*first, (*marker, true)))
+                .collect(),
             ..Self::from_states(states)
         }
     }

@@ -107,6 +107,12 @@ impl Transaction {
         is_exhausted(self.epoch) && expected.is_none_or(|expected| expected.epoch == self.epoch)
     }
 
+    /// Returns whether `fresh` replaces the id at once. Release 0.4 gave the cluster's own producers
+    /// the ids of clients.
+    pub(crate) fn becomes_own(&self, fresh: Option<ProducerId>) -> bool {
+        fresh.is_some_and(ProducerId::is_own) && !self.producer.is_own()
+    }
+
     /// State after an initialization without an open transaction. The bumped epoch fences older
     /// instances.
     pub(crate) fn initialized(
@@ -137,7 +143,7 @@ impl Transaction {
         expected: Option<Identity>,
         fresh: Option<ProducerId>,
     ) -> Result<(ProducerId, ProducerEpoch, ProducerEpoch), Error> {
-        if self.needs_producer_id(expected) {
+        if self.becomes_own(fresh) || self.needs_producer_id(expected) {
             let last_epoch = if expected.is_some() {
                 self.epoch
             } else {

@@ -110,8 +110,4 @@ impl Producer for MemoryProducer {
         self.changed.publish_with(|count| *count += 1);
         answered
     }
-
-    async fn commit_durably(&self) -> Result<(), Error> {
-        self.commit(&self.id, &[]).await
-    }
 }

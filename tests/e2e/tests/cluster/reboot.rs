@@ -1,4 +1,4 @@
-//! A machine loses power and reboots while another one is dead.
+//! A machine loses power and reboots while another one is dead. The topic does not sync each write.
 
 use crate::cluster::{PARTITIONS, PATIENCE, json_lines, until_exactly_once};
 use crate::crash::driver::Driver;
@@ -24,6 +24,8 @@ fn writes_resume_after_a_reboot_while_another_machine_is_dead() {
         "input",
         "--partitions",
         &PARTITIONS.to_string(),
+        "--config",
+        &format!("flush.messages={}", i64::MAX),
     ]);
     cluster.until_in_sync(3);
     let mut driver = Driver::start(&cluster.bootstrap(), "input", PARTITIONS);

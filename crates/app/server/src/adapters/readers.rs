@@ -70,6 +70,19 @@ impl Readers for ObjectReaders {
             })
     }
 
+    fn is_output(&self, topic: &str) -> bool {
+        let image = self.access.image();
+        let option = image
+            .topic_named(topic)
+            .and_then(|it| it.overrides.get(SQL_TABLE));
+        option.is_some_and(|value| value == "true")
+            || self
+                .access
+                .graph()
+                .objects()
+                .any(|one| one.footprint.writes_to(topic))
+    }
+
     fn has_key_versions(&self, topic: &str) -> bool {
         let versions = QuorumSchemas(self.quorum.clone()).version_ids(&key_subject(topic));
         // The keys of own topics have no schema id.

@@ -467,6 +467,7 @@ fn partition_config(settings: &Settings) -> Result<PartitionConfig, Error> {
     let mut config = PartitionConfig::new(settings.node_id);
     config.cleaner = cleaner_config(settings)?;
     config.has_readers = true;
+    config.is_temporary = settings.is_dev;
     config.producer_expiry = producer_expiry(settings)?;
     config.retention_interval =
         Duration::from_millis(settings.broker_number("log.retention.check.interval.ms")?);

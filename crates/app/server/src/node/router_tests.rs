@@ -213,6 +213,6 @@ async fn only_the_newest_producer_commits(
             .unwrap();
     }
     assert_eq!(keys(topics, partition, usize::MAX).await, before);
-    new.commit_durably().await.unwrap();
+    new.commit("group", &[]).await.unwrap();
     assert_eq!(keys(topics, partition, usize::MAX).await, before + "yz");
 }

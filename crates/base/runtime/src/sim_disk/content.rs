@@ -113,6 +113,11 @@ impl Content {
         self.shortest_len = self.live.len;
     }
 
+    /// After a failed sync, Linux takes the pages for written, so no later sync writes them.
+    pub(super) fn fail_sync(&mut self) {
+        self.dirty.clear();
+    }
+
     /// Flips bits in the current and the synced content. Returns false if there is no such byte.
     pub(super) fn flip(&mut self, position: usize, mask: u8) -> bool {
         for pages in [&mut self.live, &mut self.synced] {

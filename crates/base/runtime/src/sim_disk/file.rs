@@ -185,6 +185,7 @@ impl DiskFile for SimFile {
             if error.kind() == io::ErrorKind::StorageFull {
                 Ok(())
             } else {
+                self.content.lock().fail_sync();
                 Err(error)
             }
         })?;

@@ -98,12 +98,12 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new(
         "flush.messages",
         Long,
-        "9223372036854775807",
-        "Number of records after which the log is synced to disk. With 1, every acknowledged record survives a power failure.",
+        "1",
+        "Number of unsynced records from which writes with acks=all and readers wait for the disk. With a higher value, a power failure can lose acknowledged records. Unless it is set, it has no limit while flush.ms is set. Internal topics always use 1.",
     )
     .min(1)
     .synonym("log.flush.interval.messages"),
-    ConfigDef::new("flush.ms", Long, "9223372036854775807", "Unsynced records are synced to disk after this many milliseconds.")
+    ConfigDef::new("flush.ms", Long, "9223372036854775807", "Time in milliseconds after which records are synced to disk. A value above 0 lets writes return before that, so a power failure can lose acknowledged records.")
         .min(0)
         .synonym("log.flush.interval.ms")
         .fallback_synonyms(&[("log.flush.scheduler.interval.ms", 1)]),
@@ -355,7 +355,9 @@ pub struct TopicConfig {
     pub compression_type: String,
     pub compression_zstd_level: i32,
     pub delete_retention_ms: i64,
+    /// Without the option, this is 1, or has no limit if `flush.ms` asks for syncs by time.
     pub flush_messages: i64,
+    pub is_flush_messages_set: bool,
     pub flush_ms: i64,
     pub index_interval_bytes: i32,
     pub lake_commit_interval_ms: i64,
@@ -445,6 +447,9 @@ impl TopicConfig {
     /// Returns an error for the first unknown name or invalid value.
     pub fn parse(overrides: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
         let values = Values(Self::normalize(overrides)?);
+        let flush_messages = values.parsed_if_set("flush.messages")?;
+        let flush_ms = values.parsed("flush.ms")?;
+        let syncs_by_time = (1..i64::MAX).contains(&flush_ms);
         Ok(Self {
             compact: values
                 .text("cleanup.policy")?
@@ -459,8 +464,9 @@ impl TopicConfig {
             compression_type: values.text("compression.type")?.to_owned(),
             compression_zstd_level: values.parsed("compression.zstd.level")?,
             delete_retention_ms: values.parsed("delete.retention.ms")?,
-            flush_messages: values.parsed("flush.messages")?,
-            flush_ms: values.parsed("flush.ms")?,
+            flush_messages: flush_messages.unwrap_or(if syncs_by_time { i64::MAX } else { 1 }),
+            is_flush_messages_set: flush_messages.is_some(),
+            flush_ms,
             index_interval_bytes: values.parsed("index.interval.bytes")?,
             lake_commit_interval_ms: values.parsed("lake.commit.interval.ms")?,
             lake_enable: values.parsed(LAKE_ENABLE)?,

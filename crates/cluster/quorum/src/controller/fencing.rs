@@ -60,7 +60,8 @@ impl Handle {
     pub(crate) async fn wait_for_fencing_before_registration(&self) {
         let shared = self.shared();
         let is_registered = shared.broker_epoch.borrow().is_some();
-        if is_registered || shared.lost_writes || self.member_count() < 2 {
+        let may_lack_all = shared.lost_writes && self.synced_topics().await.is_empty();
+        if is_registered || may_lack_all || self.member_count() < 2 {
             return;
         }
         let clock = &shared.runtime.clock;
@@ -84,9 +85,10 @@ impl Handle {
         else {
             return false;
         };
-        let has_all_records = previous.directory == request.directory && !request.lost_writes;
+        let may_lack_all = request.lost_writes && request.synced_topics.is_empty();
+        let has_records = previous.directory == request.directory && !may_lack_all;
         let is_restart = previous.incarnation != request.incarnation && !request.predecessor_alive;
-        let Some(term) = self.leader_term().filter(|_| has_all_records && is_restart) else {
+        let Some(term) = self.leader_term().filter(|_| has_records && is_restart) else {
             return false;
         };
         let mut sessions = shared.sessions.lock();

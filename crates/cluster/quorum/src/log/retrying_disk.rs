@@ -124,10 +124,6 @@ impl Disk for RetryingDisk {
         self.disk.run(work).await
     }
 
-    fn with_inline_sync(&self, work: &mut dyn FnMut()) {
-        self.disk.with_inline_sync(work);
-    }
-
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let open = || self.free_space.open(|| self.disk.open(path, mode));
         let file = self.free_space.write(open).await?;

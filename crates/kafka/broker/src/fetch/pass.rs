@@ -106,6 +106,13 @@ async fn read(
             );
             PartitionRead::Failed(Failure::new(ResponseError::UnknownServerError, message))
         }
+        Ok(read) if isolation == Isolation::ReadUncommitted && !read.aborted.is_empty() => {
+            let read = Box::pin(handle.without_aborted(read)).await;
+            read.map_or_else(
+                |error| PartitionRead::Failed(error.into()),
+                PartitionRead::Read,
+            )
+        }
         Ok(read) => PartitionRead::Read(read),
         Err(error) => {
             handle.meter().failed_fetch_requests.inc();

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 const LEADER_EPOCH_SINCE: i16 = 4;
 /// First version whose clients know OFFSET_NOT_AVAILABLE.
 const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
-/// Replica id of tools that compare replicas. Followers answer them too.
+/// Replica id of tools that compare replicas. They get the log end offset, also from followers.
 const DEBUGGING_REPLICA: i32 = -2;
 // Special timestamps in the protocol: never renumber.
 const LATEST: i64 = -1;
@@ -109,6 +109,11 @@ impl Broker {
         partition: ListOffsetsPartition,
         (isolation, replica): (Isolation, i32),
     ) -> Result<Option<OffsetAt>, Failure> {
+        let isolation = if replica == DEBUGGING_REPLICA {
+            Isolation::LogEnd
+        } else {
+            isolation
+        };
         let query = query(partition.timestamp, call.version, isolation)?;
         let handle = self.partition(topic, partition.partition_index)?;
         let epoch = LeaderEpoch(partition.current_leader_epoch);

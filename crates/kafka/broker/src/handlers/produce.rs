@@ -5,8 +5,8 @@
 //! request with one batch makes 18 allocations, including those of a simulated disk: the future of
 //! the request, which is the largest, the lists of the decoder and the response, the entry in the
 //! writer's queue with its result and its drain, and the batch's new header (12 bytes; 61 with
-//! LogAppendTime). `tests/handlers/allocations.rs` checks both limits. Nothing is done per record
-//! except the validation of uncompressed records.
+//! LogAppendTime). `tests/handlers/allocations.rs` checks both limits. A sync, which appends share,
+//! comes on top. Nothing is done per record except the validation of uncompressed records.
 
 use crate::codes::Failure;
 use crate::endpoints;
@@ -65,7 +65,6 @@ pub(crate) enum Produced {
 struct AppendParameters<'a> {
     options: Result<&'a AppendOptions, &'a Failure>,
     joined: &'a VerifiedPartitions,
-    write: fn(&mut Appending),
 }
 
 /// A topic of a request with the appends that were started.
@@ -119,23 +118,9 @@ impl Broker {
             }
             None => VerifiedPartitions::default(),
         };
-        // With several partitions, the writers sync their logs in parallel. With a single
-        // partition, the waiting request syncs the log itself.
-        let is_one = request
-            .topic_data
-            .iter()
-            .map(|topic| topic.partition_data.len())
-            .sum::<usize>()
-            == 1;
-        let write = if is_one {
-            Appending::write_and_sync
-        } else {
-            Appending::write
-        };
         let parameters = AppendParameters {
             options: options.as_ref(),
             joined: &joined,
-            write,
         };
         let appends = self.append_gate.close();
         let mut pending: Vec<PendingTopic> = request
@@ -148,7 +133,7 @@ impl Broker {
             let partitions = pending.iter_mut().flat_map(|topic| &mut topic.partitions);
             partitions
                 .filter_map(|partition| partition.found.as_mut().ok())
-                .for_each(write);
+                .for_each(Appending::write);
         }
         drop(appends);
         let mut responses = Vec::with_capacity(pending.len());
@@ -198,7 +183,7 @@ impl Broker {
             }
             if let (Ok(appending), false) = (&mut found, call.more) {
                 // The append starts right after validation, while the batch is in the CPU cache.
-                (parameters.write)(appending);
+                appending.write();
             }
             PendingPartition { index, sent, found }
         });

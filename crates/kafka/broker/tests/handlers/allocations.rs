@@ -49,7 +49,7 @@ async fn produce_future_is_small() {
 #[tokio::test(start_paused = true)]
 async fn allocations_do_not_grow_with_records() {
     let node = Node::start().await;
-    node.topic("t", 1, &[]).await;
+    node.topic("t", 1, &[("flush.ms", "60000")]).await;
     node.produce("t", batch(&["first"])).await;
     let few = allocations(&node, batch(&["a"]));
     let many = allocations(&node, batch(&["a"; 500]));

@@ -455,13 +455,12 @@ impl Controller for TestController {
             replication_factor: 1,
             draw: 0,
         };
-        // A power failure must not lose anything that coordinators have confirmed.
         let policy = if name == SHARE_STATE_TOPIC {
             "delete"
         } else {
             "compact"
         };
-        let configs = [("cleanup.policy", policy), ("flush.messages", "1")];
+        let configs = [("cleanup.policy", policy)];
         let configs = configs
             .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
             .into();

@@ -397,7 +397,7 @@ async fn idle_partition_is_closed_and_resumes() {
 #[tokio::test(start_paused = true)]
 async fn acknowledgements_survive_a_kill() {
     let disk = Arc::new(SimDisk::new());
-    let node = share_node(&disk, &[], &[("flush.messages", "1")]).await;
+    let node = share_node(&disk, &[], &[]).await;
     node.produce("t", batch(&["a", "b", "c", "d"])).await;
     let mut one = Member::new("one", 1);
     assert_eq!(one.take(&node).await.len(), 4);

@@ -1,4 +1,4 @@
-//! Power failures of a node whose topics sync nothing by themselves. A source must still write each
+//! Power failures of a node with default settings. A source must write each
 //! line once, and the position that it may confirm to its database is never ahead of the log.
 
 use crate::adapters::deployments::QuorumDeployments;

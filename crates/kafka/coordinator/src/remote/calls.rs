@@ -137,8 +137,9 @@ impl Call for CommitTransaction {
     }
 }
 
+/// The commit of a source or a rule on a node of 0.4, during an upgrade.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct CommitDurably(pub TransactionalProducer);
+struct CommitDurably(pub TransactionalProducer);
 
 impl Call for CommitDurably {
     const API: Api = Api::CommitDurably;
@@ -147,7 +148,7 @@ impl Call for CommitDurably {
     type Answer = Identity;
 
     async fn run(&self, node: &Handle) -> Outcome<Self> {
-        Ok(node.commit_durably_here(&self.0).await?)
+        Ok(node.commit_here(&self.0).await?)
     }
 }
 

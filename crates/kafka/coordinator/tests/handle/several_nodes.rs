@@ -204,7 +204,8 @@ async fn a_task_commits_once_whichever_answer_is_lost() {
         world.faults.lock().push_back(Fault::LostAnswer);
         task.join_as_admin(&producer, &partitions()).await.unwrap();
         let offsets = CommitRequest::without_member(GROUP, one_offset("t", 7));
-        let next = task.commit_transaction_as_admin(&producer, offsets).await;
+        task.add_offsets_as_admin(&producer, offsets).await.unwrap();
+        let next = task.commit_transaction_as_admin(&producer).await;
         assert!(world.faults.lock().is_empty());
         assert_eq!(next.unwrap().epoch, producer.identity.epoch.next());
         assert_eq!(world.markers(DATA)[..2], [Outcome::Commit; 2]);
@@ -291,7 +292,7 @@ async fn only_the_node_of_a_task_fences_its_producer() {
     let mut producer = world.producer(Version::EpochBump).await;
     task.join_as_admin(&producer, &partitions()).await.unwrap();
     world.node(GROUPS).abort_as_admin(ID).await.unwrap_err();
-    producer.identity = task.commit_durably_as_admin(&producer).await.unwrap();
+    producer.identity = task.commit_transaction_as_admin(&producer).await.unwrap();
     assert_eq!(world.markers(DATA), [Outcome::Commit; 2]);
     task.abort_as_admin(ID).await.unwrap();
     let joined = task.join_as_admin(&producer, &partitions()).await;
@@ -302,7 +303,7 @@ async fn only_the_node_of_a_task_fences_its_producer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_syncs_each_decision_and_only_new_lists_of_partitions() {
+async fn a_source_stores_each_decision_and_only_new_lists_of_partitions() {
     let world = World::start().await;
     let task = world.node(DATA);
     let id = "millstream-connector-shop/0";
@@ -311,13 +312,14 @@ async fn a_source_syncs_each_decision_and_only_new_lists_of_partitions() {
         identity: task.init_as_admin(id, 60_000).await.unwrap(),
         version: Version::EpochBump,
     };
-    for (count, list_syncs) in [(1, 1), (1, 0), (2, 1), (1, 0), (2, 1)] {
-        let expected = world.transactions.sync_count() + list_syncs;
+    assert!(producer.identity.producer.is_own());
+    for (count, lists) in [(1, 1), (1, 0), (2, 1), (1, 0), (2, 1)] {
+        let expected = world.transactions.batch_count() + lists;
         let joined = BTreeSet::from_iter(partitions().into_iter().take(count));
         task.join_as_admin(&producer, &joined).await.unwrap();
-        assert_eq!(world.transactions.sync_count(), expected);
-        producer.identity = task.commit_durably_as_admin(&producer).await.unwrap();
-        assert_eq!(world.transactions.sync_count(), expected + 1);
+        assert_eq!(world.transactions.batch_count(), expected);
+        producer.identity = task.commit_transaction_as_admin(&producer).await.unwrap();
+        assert_eq!(world.transactions.batch_count(), expected + 1);
     }
 }
 

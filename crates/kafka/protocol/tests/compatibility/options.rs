@@ -1,6 +1,8 @@
 //! Differences from Apache Kafka 4.3 in configuration options that a broker returns and accepts.
 
-use super::differences::{DEAD_LETTER_QUEUES, Difference, ELR, LAKE, PRODUCE_CHECKS, SQL_TABLES};
+use super::differences::{
+    DEAD_LETTER_QUEUES, Difference, ELR, LAKE, PRODUCE_CHECKS, SQL_TABLES, SYNCS,
+};
 use super::served::STREAMS;
 
 const INTERVALS: &str = "a new member gets its partitions immediately instead of with its next heartbeat; set the option if many members join at the same time";
@@ -176,6 +178,13 @@ pub const OPTIONS: &[Difference] = &[
         field: "Results[2].Configs[retention.hold.ms]",
         behavior: "an additional option",
         reason: "retention and compaction wait for the node's own readers",
+    },
+    Difference {
+        api: "DescribeConfigs",
+        versions: "all",
+        field: "Results[*].Configs[*flush.*messages].*Value",
+        behavior: "1 by default",
+        reason: SYNCS,
     },
     Difference {
         api: "DescribeConfigs",

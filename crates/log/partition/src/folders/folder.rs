@@ -10,6 +10,7 @@
 //! ```
 
 use crate::Error;
+use crate::sync::FolderSyncs;
 use bytes::Bytes;
 use millstream_runtime::{Disk, DiskFile, Runtime, is_file_shortage, lock_folder};
 use millstream_storage::{Probe, Recovery, probe_folder};
@@ -39,6 +40,7 @@ pub(crate) struct Folder {
     pub(crate) checkpointing: tokio::sync::Mutex<()>,
     /// Notified when the high watermark of a partition with several replicas has moved.
     pub(crate) high_watermark_moved: tokio::sync::Notify,
+    pub(crate) syncs: FolderSyncs,
     /// Number of logs that could not be written at the last check.
     pub(crate) offline: AtomicUsize,
     /// Set after a failed write. The next check tests whether the folder takes writes.
@@ -82,6 +84,7 @@ impl Folder {
             cleaner_checkpointing: tokio::sync::Mutex::new(()),
             checkpointing: tokio::sync::Mutex::new(()),
             high_watermark_moved: tokio::sync::Notify::new(),
+            syncs: FolderSyncs::new(),
             offline: AtomicUsize::new(0),
             is_suspect: AtomicBool::new(false),
             is_full: AtomicBool::new(false),

@@ -117,6 +117,8 @@ pub(super) struct Fetcher {
     inbox: Arc<Inbox>,
     other_inbox: Arc<Inbox>,
     followed: BTreeMap<TopicPartition, Followed>,
+    /// Number of partitions that are left out until their slow write completes.
+    detached: usize,
 }
 
 type Applied = (TopicPartition, Result<(), Failure>);
@@ -150,6 +152,7 @@ impl Fetcher {
             inbox,
             other_inbox,
             followed,
+            detached: 0,
         }
     }
 
@@ -171,6 +174,7 @@ impl Fetcher {
         let done = std::mem::take(&mut *self.inbox.done.lock());
         let mut needs_review = self.inbox.needs_review.swap(false, Ordering::AcqRel);
         needs_review |= !done.is_empty();
+        self.detached -= done.len();
         for (followed, applied) in done {
             // The leader may have changed twice meanwhile.
             if let Entry::Vacant(vacant) = self.followed.entry(applied.0) {
@@ -249,7 +253,12 @@ impl Fetcher {
         };
         let request = ReplicaFetch {
             partitions,
-            max_wait: MAX_WAIT,
+            // Producers wait until a fetch reports the end of a slow write.
+            max_wait: if self.detached > 0 {
+                SLOW_DISK_TIMEOUT
+            } else {
+                MAX_WAIT
+            },
             max_bytes: MAX_BYTES,
         };
         tokio::select! {
@@ -288,8 +297,10 @@ impl Fetcher {
             .filter_map(|followed| followed.paused_to)
             .min()
         else {
-            // No partition follows this leader.
-            self.session = None;
+            if self.detached == 0 {
+                // No partition follows this leader.
+                self.session = None;
+            }
             return self.inbox.changed.notified().await;
         };
         let left = end.saturating_sub(self.runtime.clock.elapsed());
@@ -352,6 +363,7 @@ impl Fetcher {
             .into_iter()
             .filter_map(|id| self.followed.remove_entry(&id))
             .collect();
+        self.detached += slow.len();
         let inbox = self.inbox.clone();
         self.tasks.spawn("slow replicas", async move {
             while let Some(applied) = applying.next().await {

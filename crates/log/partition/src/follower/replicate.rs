@@ -266,7 +266,9 @@ async fn append(
             are_replicated: true,
         }
         .apply(partition)
-        .await
+        .await?;
+        // The next fetch tells the leader that these records are on disk.
+        partition.sync_if_due().await
     };
     appended
         .await
@@ -422,6 +424,7 @@ async fn reload(partition: &Partition) -> Result<(), LogError> {
     let mut replica = partition.replica.lock();
     replica.truncated(partition.log.log_end());
     replica.start_at(partition.log.log_start());
+    partition.count_synced(&mut replica);
     partition.publish_high_watermark(&replica);
     Ok(())
 }

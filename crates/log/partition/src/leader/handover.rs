@@ -10,6 +10,7 @@ use futures::future::join_all;
 use millstream_metadata::balancer::LeaderMove;
 use millstream_types::BrokerId;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Interval at which a leader that holds appends checks its followers.
@@ -55,9 +56,11 @@ impl Partitions {
             () = clock.sleep(limit) => return None,
         };
         loop {
-            // Waiting for the other followers too completes the appends with `acks=all`.
+            // Waiting for the sync and the other followers completes the appends with `acks=all`.
             let lagging = lagging_followers(&partition, planned)?;
-            if lagging.is_empty() || clock.elapsed() >= deadline {
+            let is_syncing =
+                partition.is_sync_due() || partition.is_syncing.load(Ordering::Acquire);
+            if (lagging.is_empty() && !is_syncing) || clock.elapsed() >= deadline {
                 let is_ready = !lagging.contains(&planned.successor);
                 return is_ready.then_some(Held {
                     planned,

@@ -58,9 +58,13 @@ pub(crate) async fn read_if_usable(disk: &dyn Disk, path: &Path, consequence: &s
     })
 }
 
-/// Replaces a checkpoint file atomically.
+/// Replaces a checkpoint file atomically, unless it has these offsets. An idle node thus syncs nothing.
 pub(crate) async fn write(disk: &dyn Disk, path: &Path, offsets: &Offsets) -> Result<(), Error> {
-    disk.write_atomic(path, print(offsets))
+    let content = print(offsets);
+    if disk.read(path).await.is_ok_and(|stored| stored == content) {
+        return Ok(());
+    }
+    disk.write_atomic(path, content)
         .await
         .map_err(|error| Error::io(path, error))
 }

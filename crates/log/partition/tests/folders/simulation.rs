@@ -2,8 +2,8 @@
 //! by seeds.
 //!
 //! Invariants: a partition in a healthy folder accepts records and has all acknowledged ones. A
-//! crash or a failed or missing folder loses no acknowledged record, and a power failure loses no
-//! flushed record. No record is duplicated or out of order.
+//! crash, a power failure, or a failed or missing folder loses no acknowledged record. No record is
+//! duplicated or out of order.
 
 use super::*;
 use millstream_runtime::{Random, SeededRandom};
@@ -28,8 +28,10 @@ struct Simulation {
     image: Image,
     node: Option<Node>,
     faults: BTreeMap<&'static str, Fault>,
-    /// Acknowledged records of each topic, and the number of flushed ones.
-    acked: BTreeMap<u128, (Vec<String>, usize)>,
+    /// Acknowledged values of each topic.
+    acked: BTreeMap<u128, Vec<String>>,
+    /// Values whose write returned an error. They stay in the log if only their sync failed.
+    failed: Vec<String>,
     counts: Counts,
 }
 
@@ -43,6 +45,7 @@ impl Simulation {
             node: None,
             faults: BTreeMap::new(),
             acked: BTreeMap::new(),
+            failed: Vec::new(),
             counts: Counts::default(),
         };
         world.start().await;
@@ -79,7 +82,7 @@ impl Simulation {
             3 | 4 => self.heal_one().await,
             5 => self.kill().await,
             6 => self.cut_power().await,
-            7 | 8 => self.flush().await,
+            7 | 8 => self.node().partitions.flush_now().await,
             _ => self.append().await,
         }
     }
@@ -89,7 +92,7 @@ impl Simulation {
         let records = new_topic(number);
         self.image.replay_all(&records).unwrap();
         self.node().decide(&records).await;
-        self.acked.insert(number, (Vec::new(), 0));
+        self.acked.insert(number, Vec::new());
         self.counts.topics += 1;
     }
 
@@ -132,29 +135,8 @@ impl Simulation {
         self.faults.clear();
         self.boots += 1;
         self.start().await;
-        for (number, (acked, flushed)) in &mut self.acked {
-            let left = self.node.as_ref().unwrap().read(*number).await;
-            assert!(
-                left.len() >= *flushed,
-                "of topic {number} {} of {flushed} flushed records are left",
-                left.len()
-            );
-            assert_eq!(left, acked[..left.len()], "topic {number}");
-            acked.truncate(left.len());
-        }
+        self.check().await;
         self.counts.power_cuts += 1;
-    }
-
-    async fn flush(&mut self) {
-        self.node().partitions.flush_now().await;
-        for (number, (acked, flushed)) in &mut self.acked {
-            let Ok(handle) = self.node.as_ref().unwrap().of(*number) else {
-                continue;
-            };
-            if handle.log().failure().is_none() && handle.log().unflushed_records() == 0 {
-                *flushed = acked.len();
-            }
-        }
     }
 
     async fn append(&mut self) {
@@ -175,7 +157,7 @@ impl Simulation {
             Ok(_) => {
                 // In reality, writes to a disk whose removal is not noticed yet are lost. In this
                 // simulation they are not, because the same disk returns.
-                self.acked.get_mut(&number).unwrap().0.push(value);
+                self.acked.get_mut(&number).unwrap().push(value);
                 self.counts.appends += 1;
             }
             Err(error) => {
@@ -187,6 +169,9 @@ impl Simulation {
                     matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Exhausted),
                     "{error}"
                 );
+                if error.kind() == ErrorKind::Unavailable {
+                    self.failed.push(value);
+                }
                 self.counts.refused += 1;
             }
         }
@@ -194,9 +179,11 @@ impl Simulation {
 
     /// Checks that every served partition has its acknowledged records.
     async fn check(&self) {
-        for (number, (acked, _)) in &self.acked {
+        for (number, acked) in &self.acked {
             if self.node().of(*number).is_ok() {
-                assert_eq!(&self.node().read(*number).await, acked, "topic {number}");
+                let mut read = self.node().read(*number).await;
+                read.retain(|value| !self.failed.contains(value));
+                assert_eq!(&read, acked, "topic {number}");
             }
         }
     }

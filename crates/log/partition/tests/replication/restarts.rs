@@ -208,8 +208,12 @@ async fn a_topic_counts_as_synced_only_while_its_records_are_on_disk() {
             .is_some_and(|all| all.contains(&T.topic))
     };
     let unsynced = || [A, B].map(|broker| cluster.on(broker, T).log().unflushed_records());
+    cluster.configure(T, "flush.ms", Some("60000"));
+    until("no broker lists the topic", || async {
+        !is_listed(A) && !is_listed(B)
+    })
+    .await;
     cluster.produce(A, &["before"]).await;
-    assert!(!is_listed(A) && !is_listed(B));
     cluster.configure(T, "flush.messages", Some("1"));
     until("both brokers list the topic", || async {
         is_listed(A) && is_listed(B)

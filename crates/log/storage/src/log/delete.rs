@@ -18,6 +18,7 @@ impl Log {
         let _removal_guard = self.0.removal_lock.lock().await;
         // A running flush would take the missing folder for a failure of the disk.
         let _flusher = self.0.flusher.lock().await;
+        let _checkpointer = self.0.checkpointer.lock().await;
         self.0.usable()?;
         let id = &self.0.id;
         let target = id.dir.join(names::deleted_folder_name(

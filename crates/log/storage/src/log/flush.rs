@@ -9,7 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Log {
-    /// Syncs all records that are in the log now. Concurrent callers share one sync.
+    /// Syncs all records that are in the log now, while appends go on. Concurrent callers share one
+    /// sync. It needs no free space, and leaves a new leader epoch to [`Log::flush`].
+    ///
+    /// # Errors
+    /// As [`Log::flush`].
+    pub async fn sync(&self) -> Result<(), Error> {
+        self.0.sync_below(self.log_end(), false).await
+    }
+
+    /// Like [`Log::sync`], and stores new leader epochs, so that the recovery point can move.
     ///
     /// # Errors
     /// I/O errors. After a failed sync the content of the disk is unknown, so the log accepts no
@@ -23,7 +32,7 @@ impl Log {
     #[must_use]
     pub fn unflushed_records(&self) -> i64 {
         let state = self.0.state.lock();
-        (state.log_end() - state.recovery_point).max(0)
+        (state.log_end() - state.synced_end()).max(0)
     }
 
     /// Returns whether [`Log::flush`] is due by `flush.messages` or `flush.ms`.
@@ -98,19 +107,28 @@ impl Log {
 
 impl Shared {
     pub(super) async fn flush_below(&self, end: Offset) -> Result<(), Error> {
+        self.sync_below(end, true).await
+    }
+
+    async fn sync_below(&self, end: Offset, stores_epochs: bool) -> Result<(), Error> {
         let _flusher = self.flusher.lock().await;
         self.writable()?;
         let (truncations, recovery_point, end, segments, folder, changes) = {
             let state = self.state.lock();
-            if state.recovery_point >= end && !state.folder_is_unsynced() {
+            let done = if stores_epochs {
+                state.recovery_point
+            } else {
+                state.synced_end()
+            };
+            if done >= end && !state.folder_is_unsynced() {
                 return Ok(());
             }
-            let unsynced: Vec<Arc<Segment>> = state
-                .segments
-                .values()
-                .filter(|segment| segment.extent().next >= state.recovery_point)
+            let newest_first = state.segments.values().rev();
+            let mut unsynced: Vec<Arc<Segment>> = newest_first
+                .take_while(|segment| segment.extent().next >= state.recovery_point)
                 .cloned()
                 .collect();
+            unsynced.reverse();
             let folder = state.folder_is_unsynced();
             (
                 state.truncations,
@@ -123,7 +141,7 @@ impl Shared {
         };
         let synced = self.sync_all(&segments, folder).await;
         let is_synced = synced.is_ok();
-        let stored = if is_synced {
+        let stored = if is_synced && stores_epochs {
             self.store_epochs().await
         } else {
             synced
@@ -140,7 +158,10 @@ impl Shared {
         }
         let mut state = self.state.lock();
         if state.truncations == truncations && state.recovery_point >= recovery_point {
-            state.recovery_point = state.recovery_point.max(end);
+            state.synced_to = state.synced_to.max(end);
+            if stores_epochs || !state.epochs_unstored {
+                state.recovery_point = state.recovery_point.max(end);
+            }
             state.folder_synced = changes;
             state.last_flush = self.runtime.clock.elapsed();
         }

@@ -29,14 +29,13 @@ enum SyncOperation {
     Close(Bytes),
 }
 
+/// The guards of `writer`, `flusher` and `checkpointer`.
+type Locks<'a> = [Option<MutexGuard<'a, ()>>; 3];
+
 /// A log that is being synced, with its locks.
 struct LockedLog<'a> {
     log: &'a Arc<Shared>,
-    _locks: (
-        Option<MutexGuard<'a, ()>>,
-        MutexGuard<'a, ()>,
-        MutexGuard<'a, ()>,
-    ),
+    _locks: Locks<'a>,
     /// Files in the order of their renames. The checkpoint is last, because it is valid only with
     /// the others.
     files: Vec<(PathBuf, Bytes)>,
@@ -149,21 +148,9 @@ impl<'a> LockedLog<'a> {
             SyncOperation::Close(producers) => (true, Some(producers.clone())),
             SyncOperation::Flush | SyncOperation::Checkpoint(_) => (false, None),
         };
-        let writer = if closes {
-            Some(log.writer.lock().await)
-        } else {
-            None
-        };
-        let locks = (
-            writer,
-            log.flusher.lock().await,
-            log.checkpointer.lock().await,
-        );
-        if matches!(operation, SyncOperation::Checkpoint(_)) {
-            log.usable()?
-        } else {
-            log.writable()?
-        }
+        let flushes = !matches!(operation, SyncOperation::Checkpoint(_));
+        let locks = Self::lock(log, closes, flushes).await?;
+        let indexed_to = log.state.lock().recovery_point;
         Self::write_indexes(log, &operation).await?;
         let state = log.state.lock();
         let mut locked = Self {
@@ -177,7 +164,7 @@ impl<'a> LockedLog<'a> {
             epochs: None,
             checkpoint: None,
             producer_state_offset: None,
-            flushes: !matches!(operation, SyncOperation::Checkpoint(_)),
+            flushes,
             closes,
         };
         if locked.flushes && state.epochs_unstored {
@@ -204,7 +191,7 @@ impl<'a> LockedLog<'a> {
         let recovery_point = if closes {
             locked.end
         } else {
-            state.recovery_point
+            state.recovery_point.min(indexed_to)
         };
         let wanted = log.checkpoint_at(&state, recovery_point);
         if !matches!(operation, SyncOperation::Flush) && wanted != state.stored {
@@ -215,6 +202,25 @@ impl<'a> LockedLog<'a> {
         }
         drop(state);
         Ok(locked)
+    }
+
+    /// A checkpoint leaves `flusher` free: acknowledgements wait for it, and a sync of the file
+    /// system can take seconds.
+    async fn lock(log: &'a Shared, closes: bool, flushes: bool) -> Result<Locks<'a>, Error> {
+        let mut locks = [None, None, None];
+        if closes {
+            locks[0] = Some(log.writer.lock().await);
+        }
+        if flushes {
+            locks[1] = Some(log.flusher.lock().await);
+        }
+        locks[2] = Some(log.checkpointer.lock().await);
+        let checked = if flushes {
+            log.writable()
+        } else {
+            log.usable()
+        };
+        checked.map(|()| locks)
     }
 
     async fn write_indexes(log: &Shared, operation: &SyncOperation) -> Result<(), Error> {

@@ -71,7 +71,7 @@ impl Log {
     /// the pages clean, so another sync alone would not write them.
     ///
     /// # Errors
-    /// I/O errors. The log then accepts no writes.
+    /// I/O errors.
     pub async fn rewrite_unsynced(&self) -> Result<(), Error> {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
@@ -103,12 +103,8 @@ impl Log {
             }
             Ok(())
         };
-        rewritten.await.inspect_err(|error| self.0.fail(error))?;
-        self.0.flush_below(self.log_end()).await?;
-        self.0
-            .store_checkpoint()
-            .await
-            .inspect_err(|error| self.0.fail(error))
+        rewritten.await?;
+        self.sync().await
     }
 }
 

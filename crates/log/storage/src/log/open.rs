@@ -165,6 +165,7 @@ impl Log {
             segments,
             log_start: log_start.min(end),
             recovery_point,
+            synced_to: Offset::ZERO,
             holds: stored.holds.clone(),
             swept_at: stored.swept_at,
             cleaner_target: stored.cleaner_target,

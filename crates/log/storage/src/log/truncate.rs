@@ -213,9 +213,12 @@ impl Shared {
             state.truncations += 1;
             state.tally.forget(&(end..Offset(i64::MAX)));
             state.recovery_point = state.recovery_point.min(end);
+            state.synced_to = state.synced_to.min(end);
             state.cleaned_to = state.cleaned_to.map(|to| to.min(end));
             state.cleaner_target = state.cleaner_target.map(|to| to.min(end));
         }
+        // A checkpoint that is being written can have the former recovery point.
+        drop(self.checkpointer.lock().await);
         if self.state.lock().stored.recovery_point > end {
             self.store_checkpoint().await
         } else {

@@ -43,8 +43,7 @@ impl Shard {
     }
 
     /// Returns whether the record of the id's last commit lets `partitions` join without another.
-    #[must_use]
-    pub fn is_in_chain(&self, id: &str, partitions: &BTreeSet<Partition>) -> bool {
+    fn is_in_chain(&self, id: &str, partitions: &BTreeSet<Partition>) -> bool {
         let entry = self.entries.get(id);
         !partitions.is_empty() && entry.is_some_and(|entry| partitions.is_subset(&entry.chained))
     }

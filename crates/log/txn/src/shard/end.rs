@@ -55,7 +55,8 @@ impl Shard {
             Err(error) => Effects::answer(waiter, Err(error)),
             Ok(Decision::Done) => Effects::answer(waiter, Ok(transaction.identity())),
             Ok(Decision::Prepare) => {
-                let is_last = request.version.bumps() && is_exhausted(transaction.epoch);
+                let is_last = request.version.bumps()
+                    && (is_exhausted(transaction.epoch) || transaction.becomes_own(request.fresh));
                 if is_last && request.fresh.is_none() {
                     return Effects::answer(waiter, Err(Error::IdsExhausted));
                 }
@@ -96,7 +97,7 @@ impl Entry {
         let current = self.transaction.epoch;
         // The client did not receive the answer that changed its producer id or epoch.
         let is_rotated = self.transaction.previous_producer == producer
-            && is_exhausted(epoch)
+            && (is_exhausted(epoch) || self.transaction.producer.is_own() != producer.is_own())
             && epoch.0 < i16::MAX
             && current == ProducerEpoch::FIRST;
         // No client ever receives the largest epoch. If the state has that epoch and no next

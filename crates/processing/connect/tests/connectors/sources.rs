@@ -265,7 +265,7 @@ async fn the_open_transaction_of_another_source_hides_no_position() {
     let _host = test.node.start();
     test.change(&[Change::Insert("c")]);
     sleep(Duration::from_secs(5)).await;
-    other.commit_durably().await.unwrap();
+    other.commit("group", &[]).await.unwrap();
     test.until_committed(3).await;
     assert_eq!(test.records(), "+a+b+c");
 }
@@ -286,7 +286,7 @@ async fn reset_and_delete_abort_the_transaction_of_a_dead_node() {
         } else {
             test.host.reset(&key(), ResetTo::Earliest).await.unwrap();
         }
-        let error = dead.commit_durably().await.unwrap_err();
+        let error = dead.commit("group", &[]).await.unwrap_err();
         assert_eq!(error.kind, ErrorKind::Fenced);
         let positions = test.node.topics.records(SOURCE_POSITIONS_TOPIC, 0);
         assert_eq!(positions.values.iter().last(), Some(None));
@@ -319,7 +319,7 @@ async fn a_source_reads_its_own_earlier_batches_behind_a_foreign_transaction() {
     test.change(&[Change::Insert("a"), Change::Insert("b"), Change::Truncate]);
     test.change(&[Change::Insert("c"), Change::Truncate]);
     sleep(Duration::from_secs(5)).await;
-    foreign.commit_durably().await.unwrap();
+    foreign.commit("group", &[]).await.unwrap();
     test.until_committed(5).await;
     assert_eq!(test.records(), "+f+a+b-a-b-f+c-c");
 }

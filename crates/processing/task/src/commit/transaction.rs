@@ -219,15 +219,7 @@ impl Transaction {
 
     /// Commits the appended records with these offsets. No write may be in progress.
     pub async fn commit_offsets(&self, offsets: &[CommittedOffset]) -> Result<(), Error> {
-        self.count_commit(self.producer().commit(&self.group, offsets).await)
-    }
-
-    /// Commits the appended records so that they survive a power failure.
-    pub async fn commit_durably(&self) -> Result<(), Error> {
-        self.count_commit(self.producer().commit_durably().await)
-    }
-
-    fn count_commit(&self, committed: Result<(), Error>) -> Result<(), Error> {
+        let committed = self.producer().commit(&self.group, offsets).await;
         committed.map_err(|error| {
             let id = &self.id;
             let message = format!("could not commit the transaction of {id:?}: {error}");

@@ -140,7 +140,7 @@ impl Outlet {
                 }
             };
             self.write(context, &transaction, &mut all).await?;
-            transaction.commit_durably().await?;
+            transaction.commit_offsets(&[]).await?;
             ends = transaction.take_ends();
             committer.producer = Some((transaction, of));
             Ok::<(), Error>(())

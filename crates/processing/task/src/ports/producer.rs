@@ -36,17 +36,10 @@ pub trait Producer: Send + Sync + 'static {
         Err(Error::new(ErrorKind::Invalid, message))
     }
 
-    /// Atomically commits the appended records and a group's offsets. Both are visible to readers
-    /// of committed records when it returns. It must not be called during an append.
+    /// Atomically commits the appended records and a group's offsets. Both are on disk, and visible
+    /// to readers, when it returns. It must not be called during an append.
     ///
     /// # Errors
     /// See [`Producer::append`].
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error>;
-
-    /// Like [`Producer::commit`] without offsets, but the records also survive a power failure of
-    /// their only in-sync replica. At least one record must have been appended.
-    ///
-    /// # Errors
-    /// See [`Producer::append`].
-    async fn commit_durably(&self) -> Result<(), Error>;
 }

@@ -196,7 +196,7 @@ impl Positions {
                     format!("could not store the position in {SOURCE_POSITIONS_TOPIC}: {error}");
                 Error::new(kind, message)
             })?;
-        transaction.commit_durably().await?;
+        transaction.commit_offsets(&[]).await?;
         for (((name, value), (written, _)), offset) in values.iter().zip(&entries).zip(first.0..) {
             if name == written {
                 bases.insert((log, name.clone()), Base::new(offset, value));

@@ -107,7 +107,7 @@ async fn records_behind_an_open_transaction_are_awaited() {
         producer.append(partition.unwrap(), &records).await.unwrap();
         node.produce("in", 0, &["x"]).await;
         assert_eq!(refusal(&host, &wait).await.kind, ErrorKind::Timeout);
-        producer.commit_durably().await.unwrap();
+        producer.commit("group", &[]).await.unwrap();
         host.wait(&wait).await.unwrap();
         assert_eq!(node.values("out", 0).last().unwrap(), "xa");
     }

@@ -255,7 +255,7 @@ async fn a_sink_writes_whole_transactions_for_every_size_of_a_read() {
         for row in 1..=25 {
             append(view.as_ref(), partition, "row").await;
             if row % 5 == 0 {
-                view.commit_durably().await.unwrap();
+                view.commit("group", &[]).await.unwrap();
             }
         }
         let host = node.start();

@@ -35,7 +35,7 @@ const OPTIONS: [&str; 7] = [
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
     pub nodes: Host,
-    /// Set if all topics sync each write, so that all machines may lose power together.
+    /// Set for the default, with which all topics sync each write and any machines may lose power.
     pub is_durable: bool,
     pub has_backup: bool,
 }
@@ -228,8 +228,8 @@ impl Cluster {
             format!("tier.backup.enable={}", self.shape.has_backup),
         ];
         set.extend(OPTIONS.map(str::to_owned));
-        if self.shape.is_durable {
-            set.push("log.flush.interval.messages=1".to_owned());
+        if !self.shape.is_durable {
+            set.push(format!("log.flush.interval.messages={}", i64::MAX));
         }
         let kafka = Some(address(host, KAFKA_PORT).to_string());
         Settings::load(&Sources {

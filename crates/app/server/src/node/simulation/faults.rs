@@ -118,6 +118,9 @@ impl Faults {
     pub fn draw(cluster: &'static Cluster) -> Self {
         let mut kinds = Vec::from_iter(LASTING.into_iter().chain(BRIEF).filter(|_| one_in(3)));
         kinds.extend([Fault::Kill, Fault::Restart]);
+        if one_in(2) {
+            kinds.extend([Fault::PowerFailure, Fault::PowerFailureOfAll]);
+        }
         Self {
             cluster,
             kinds,
@@ -150,16 +153,14 @@ impl Faults {
         let is_amid_recovery = self.damaged.is_none() && one_in(3);
         if !is_amid_recovery {
             self.recover().await;
-            if fault != Fault::PowerFailureOfAll {
-                // While all replicas are in sync, a failover must not need `min.insync.replicas=2`.
-                let line = format!("PATCH /v1/topics/{NOISE}");
-                let change = json!({"configs": {"min.insync.replicas": "1"}});
-                let changed = eventually(async || self.cluster.request(&line, &change).await);
-                world::within(RECOVERY_SECONDS, &line, changed).await;
-                // Leaders return to the nodes that have restarted.
-                pause(3_000).await;
-                self.recover().await;
-            }
+            // While all replicas are in sync, a failover must not need `min.insync.replicas=2`.
+            let line = format!("PATCH /v1/topics/{NOISE}");
+            let change = json!({"configs": {"min.insync.replicas": "1"}});
+            let changed = eventually(async || self.cluster.request(&line, &change).await);
+            world::within(RECOVERY_SECONDS, &line, changed).await;
+            // Leaders return to the nodes that have restarted.
+            pause(3_000).await;
+            self.recover().await;
         }
         self.heal();
         let host = pick(&[self.wait_for_victim().await, self.cluster.controller()]);
@@ -262,7 +263,8 @@ impl Faults {
         world::count(&format!("{fault:?}"));
         let cluster = self.cluster;
         cluster.had_fault.store(true, Relaxed);
-        if fault.damages_disk() {
+        let is_harmless = fault == Fault::PowerFailure && cluster.shape.is_durable;
+        if fault.damages_disk() && !is_harmless {
             self.damaged = Some(host);
         }
         let disk = cluster.server(host).disk.clone();

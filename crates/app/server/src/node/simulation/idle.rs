@@ -22,7 +22,7 @@ fn a_new_topic_does_not_visit_the_others() {
     run_script(0..1, async |_| {
         let shape = Shape {
             nodes: 1,
-            is_durable: false,
+            is_durable: true,
             has_backup: false,
         };
         let cluster = Cluster::start(shape, Bucket::default());

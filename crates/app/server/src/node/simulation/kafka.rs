@@ -262,7 +262,8 @@ impl Producer {
     }
 }
 
-/// A consumer of one partition with `read_committed`.
+/// A consumer of one partition. It has Java's default of `read_uncommitted`, unless clients write
+/// transactions to the topic.
 pub struct Consumer {
     client: Client,
     position: i64,
@@ -327,7 +328,7 @@ impl Consumer {
             .with_topic(text(&self.client.name))
             .with_partitions(vec![partition]);
         let request = FetchRequest::default()
-            .with_isolation_level(1)
+            .with_isolation_level((self.client.name == "transfers").into())
             .with_topics(vec![topic]);
         eventually(async || {
             let response = self

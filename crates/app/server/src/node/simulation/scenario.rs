@@ -34,7 +34,7 @@ pub async fn run(seed: u64) {
     // These cycles give every few seeds all shapes.
     let shape = Shape {
         nodes: if seed % 8 == 6 { 1 } else { 3 },
-        is_durable: seed.is_multiple_of(3),
+        is_durable: seed % 7 != 4,
         has_backup: seed % 5 < 2,
     };
     let is_quiet = seed % 4 == 3;

@@ -152,7 +152,7 @@ fn starting_nodes_replace_a_controller_that_they_cannot_call() {
 pub async fn start() -> (&'static Cluster, Faults) {
     let shape = Shape {
         nodes: 3,
-        is_durable: false,
+        is_durable: true,
         has_backup: false,
     };
     let cluster = Cluster::start(shape, Bucket::default());

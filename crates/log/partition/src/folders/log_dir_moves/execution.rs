@@ -196,6 +196,9 @@ async fn swap(
     check_online(partition, target)?;
     let needs_scrub = partition.log.needs_scrub();
     let paused = writer::pause(partition).await;
+    // This completes the appends that wait for the disk. After a failure, the copy fails too.
+    let _ = partition.sync_if_due().await;
+    partition.count_synced(&mut partition.replica.lock());
     let producers = producers::encode_state(partition);
     partition.is_moving.store(true, Ordering::Release);
     let finished =
