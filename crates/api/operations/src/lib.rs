@@ -34,7 +34,9 @@ pub use links::{
 };
 pub use options::{EffectiveOption, OptionSource};
 pub use position::TopicPosition;
-pub use problems::{ObjectHealth, Problem, ProblemKind, Problems, Severity, utc_minute};
+pub use problems::{
+    ObjectHealth, Problem, ProblemKind, Problems, Severity, slow_sync_cost, utc_minute,
+};
 pub use projects::{
     Action, Change, DeclaredTable, Export, ExportedObject, FieldChange, LEASE_MS, Project,
     ProjectUpdate, Proposal, RefillSpec,

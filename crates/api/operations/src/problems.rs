@@ -8,7 +8,13 @@ use millstream_types::TimestampMs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use utoipa::ToSchema;
+
+/// Longest usual sync of a disk that is not slow. A hard disk needs some tens of milliseconds.
+const SYNC_TIME_MAX: Duration = Duration::from_millis(100);
+/// Syncs that a transaction waits for in a row: its records, its decision and its markers.
+const TRANSACTION_SYNCS: u32 = 3;
 
 /// A state that needs an operator if it lasts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -45,6 +51,20 @@ pub fn utc_minute(time: TimestampMs) -> String {
     let time = chrono::DateTime::from_timestamp_millis(time.0);
     time.map_or("the far future".to_owned(), |time| {
         time.format("%F %R UTC").to_string()
+    })
+}
+
+/// Describes what a disk costs its clients if a sync takes `time`. Returns `None` unless it is slow.
+#[must_use]
+pub fn slow_sync_cost(time: Duration) -> Option<String> {
+    (time > SYNC_TIME_MAX).then(|| {
+        format!(
+            "a sync takes {} ms (expected at most {} ms), so each write with acks=all waits that long and a transaction {} ms; a client that waits for each write makes at most {:.1} writes a second",
+            time.as_millis(),
+            SYNC_TIME_MAX.as_millis(),
+            (time * TRANSACTION_SYNCS).as_millis(),
+            1.0 / time.as_secs_f64()
+        )
     })
 }
 
@@ -101,6 +121,7 @@ kinds! {
     ClockWrong "clock_wrong" Warning "synchronize the clocks, for example with NTP",
     TimeInFuture "time_in_future" Warning "if the clock is behind, set it. Otherwise it was ahead: `accept-loss` lets a schedule, function or delay go on with its state, and `millstream stream reset` deletes the state of a view or stream and computes it again",
     DiskAlmostFull "disk_almost_full" Warning "free space, lower the retention of large topics, or add a node",
+    DiskSlow "disk_slow" Warning "move other work off this disk, or use a faster one; `millstream doctor` measures a folder",
     MemoryShort "memory_short" Warning "raise node.memory.bytes, add a node, or lower the memory of the largest holders; it starts again by itself",
     FilesAlmostUsed "files_almost_used" Warning "raise the limit of open files (`ulimit -n`, LimitNOFILE=) and restart the node, or keep fewer segments with a higher segment.bytes or a lower retention",
     CertificateExpiry "certificate_expiry" Warning "replace the file, which the node reads without a restart; first give a certificate that is its own authority to the clients",
@@ -164,4 +185,19 @@ pub trait Problems: Send + Sync + 'static {
     /// Measures all objects. The result can be some seconds old, and lacks those that have not
     /// answered yet.
     async fn health(&self) -> Arc<BTreeMap<ObjectId, ObjectHealth>>;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_sync_above_the_limit_has_a_cost() {
+        assert_eq!(slow_sync_cost(Duration::ZERO), None);
+        assert_eq!(slow_sync_cost(SYNC_TIME_MAX), None);
+        assert_eq!(
+            slow_sync_cost(Duration::from_millis(400)).unwrap(),
+            "a sync takes 400 ms (expected at most 100 ms), so each write with acks=all waits that long and a transaction 1200 ms; a client that waits for each write makes at most 2.5 writes a second"
+        );
+    }
 }

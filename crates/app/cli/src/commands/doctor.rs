@@ -6,6 +6,7 @@ use crate::commands::serve::NodeOptions;
 use clap::Args;
 use millstream_command::Error;
 use millstream_command::output::{Format, print};
+use millstream_operations::slow_sync_cost;
 use millstream_quorum::{Error as QuorumError, check_format};
 use millstream_runtime::{Disk, LOCK_FILE, OpenMode, RealDisk, Runtime};
 use millstream_server::Settings;
@@ -22,8 +23,8 @@ const FILES_MIN: u64 = 10_000;
 const FREE_BYTES_MIN: u64 = 1 << 30;
 /// A disk with less free space counts as full.
 const FULL_BYTES: u64 = 1 << 20;
-/// A slower fsync gives a warning, because every metadata change waits for one.
-const SYNC_MAX: Duration = Duration::from_millis(50);
+/// Number of measured syncs of a folder. Their median counts, because a single one can be slow.
+const SYNCS: usize = 5;
 /// Time limit of the check of the bucket.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(20);
 /// 2025-01-01 in milliseconds since the epoch. A clock that shows an earlier time is wrong.
@@ -262,19 +263,7 @@ async fn check_folder(runtime: &Runtime, path: &Path) -> Vec<Finding> {
             "choose a folder on a disk that works",
         ),
     });
-    findings.push(match sync_time(runtime, &existing).await {
-        Ok(time) if time > SYNC_MAX => Finding::warn(
-            "disk sync",
-            format!("{time:?}"),
-            "use a faster disk: every metadata change waits for an fsync",
-        ),
-        Ok(time) => Finding::ok("disk sync", format!("{time:?}")),
-        Err(error) => Finding::fail(
-            "disk sync",
-            format!("{}: {error}", existing.display()),
-            "choose a folder that this user can write",
-        ),
-    });
+    findings.push(sync_finding(&existing, sync_time(runtime, &existing).await));
     findings
 }
 
@@ -323,22 +312,76 @@ fn check_contents(path: &Path) -> Finding {
     }
 }
 
+fn sync_finding(folder: &Path, time: io::Result<Duration>) -> Finding {
+    let check = "disk sync";
+    let folder = folder.display();
+    match time {
+        Ok(time) => match slow_sync_cost(time) {
+            Some(cost) => Finding::warn(
+                check,
+                format!("{folder}: {cost}"),
+                "move other work off this disk, or choose a --data-dir on a faster one",
+            ),
+            None => Finding::ok(check, format!("{folder}: a sync takes {time:.1?}")),
+        },
+        Err(error) => Finding::fail(
+            check,
+            format!("{folder}: {error}"),
+            "choose a folder that this user can write",
+        ),
+    }
+}
+
+/// Returns the median time of an append of one page with its sync, to a temporary file in `folder`.
 async fn sync_time(runtime: &Runtime, folder: &Path) -> io::Result<Duration> {
     let path = folder.join(format!(".millstream-doctor-{}", std::process::id()));
-    let disk = RealDisk::new();
-    let file = disk.open(&path, OpenMode::CreateNew).await?;
-    let start = runtime.clock.elapsed();
-    let outcome = async {
-        file.append(&[bytes::Bytes::from_static(&[0; 4096])])
-            .await?;
-        file.sync().await
+    let file = runtime.disk.open(&path, OpenMode::CreateNew).await?;
+    let outcome: io::Result<Duration> = async {
+        let mut times = [Duration::ZERO; SYNCS];
+        for time in &mut times {
+            let start = runtime.clock.elapsed();
+            file.append(&[bytes::Bytes::from_static(&[0; 4096])])
+                .await?;
+            file.sync().await?;
+            *time = runtime.clock.elapsed() - start;
+        }
+        times.sort();
+        Ok(times[SYNCS / 2])
     }
     .await;
-    let time = runtime.clock.elapsed() - start;
-    disk.remove_file(&path).await?;
-    outcome.map(|()| time)
+    runtime.disk.remove_file(&path).await?;
+    outcome
 }
 
 fn megabytes(bytes: u64) -> String {
     format!("{} MiB", bytes >> 20)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream_runtime::{Fault, SimDisk};
+    use std::sync::Arc;
+
+    #[test]
+    fn a_slow_sync_is_a_warning_with_its_cost() {
+        let finding = |ms| sync_finding(Path::new("data"), Ok(Duration::from_millis(ms)));
+        assert_eq!(finding(60).verdict, "ok");
+        assert_eq!(finding(60).found, "data: a sync takes 60.0ms");
+        assert_eq!(finding(250).verdict, "warning");
+        assert!(finding(250).found.contains("a transaction 750 ms"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_measurement_leaves_no_file() {
+        let folder = Path::new("data");
+        for (fault, verdict) in [(None, "ok"), (Some(Fault::WriteError), "failure")] {
+            let disk = Arc::new(SimDisk::new());
+            disk.create_dir_all(folder).await.unwrap();
+            disk.set_fault(fault);
+            let time = sync_time(&Runtime::simulated(1, disk.clone()), folder).await;
+            assert_eq!(sync_finding(folder, time).verdict, verdict);
+            assert!(disk.files().is_empty());
+        }
+    }
 }

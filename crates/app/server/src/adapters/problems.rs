@@ -21,7 +21,7 @@ use millstream_metadata::Image;
 use millstream_net::Tls;
 use millstream_operations::{
     BackupStatus, Cluster, ObjectHealth, Problem, ProblemKind as Kind, Problems, Records,
-    ResendHistory, Tiering, utc_minute,
+    ResendHistory, Tiering, slow_sync_cost, utc_minute,
 };
 use millstream_peer::{Api, Call, Service};
 use millstream_router::{Failure, partitions_of};
@@ -32,6 +32,7 @@ use millstream_task::object::{
 use millstream_task::{Host, matches_pattern};
 use millstream_tier::KeptTable;
 use millstream_types::{BrokerId, PartitionIndex, TimestampMs};
+use millstream_upgrade::LEVEL_OF_SYNCS;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -184,7 +185,13 @@ impl NodeProblems {
             if let Some(cause) = folder.failure.or(folder.refusal).or(hangs) {
                 let message = format!("{name} takes no writes: {cause}");
                 problems.push(Problem::new(Kind::FolderFailed, subject, message));
-            } else if let Ok((free, total)) = log.runtime.disk.space(&folder.path).await
+                continue;
+            }
+            if let Some(cost) = folder.sync_time.and_then(slow_sync_cost) {
+                let message = format!("the disk of {name} is slow: {cost}");
+                problems.push(Problem::new(Kind::DiskSlow, subject.clone(), message));
+            }
+            if let Ok((free, total)) = log.runtime.disk.space(&folder.path).await
                 && free < total / 100 * FREE_PERCENT_MIN
             {
                 let message = format!(
@@ -476,13 +483,30 @@ impl Call for ListProblems {
     type Answer = Vec<Problem>;
 
     async fn run(&self, node: &NodeProblems) -> Result<Vec<Problem>, Failure> {
-        Ok(node.local().await)
+        let level = node.cluster.log.quorum.image().feature_level();
+        Ok(known_at(level, node.local().await))
     }
+}
+
+/// Keeps the problems whose kind all nodes know at this feature level. A node can't decode an answer
+/// with another kind, and would report its sender as down.
+fn known_at(level: i16, mut problems: Vec<Problem>) -> Vec<Problem> {
+    problems.retain(|one| one.kind != Kind::DiskSlow || level >= LEVEL_OF_SYNCS);
+    problems
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Kind;
+    use super::{Kind, Problem, known_at};
+    use millstream_upgrade::{LEVEL_OF_0_4, LEVEL_SUPPORTED};
+
+    #[test]
+    fn a_node_of_0_4_gets_no_kind_that_it_lacks() {
+        let problem = |kind| Problem::new(kind, String::new(), String::new());
+        let all = vec![problem(Kind::DiskAlmostFull), problem(Kind::DiskSlow)];
+        assert_eq!(known_at(LEVEL_OF_0_4, all.clone()), all[..1]);
+        assert_eq!(known_at(LEVEL_SUPPORTED, all.clone()), all);
+    }
 
     #[test]
     fn every_kind_has_a_troubleshooting_section() {
