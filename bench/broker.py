@@ -4,11 +4,12 @@
     broker.py warm      start Apache Kafka and run the whole load once without measuring (a warm JVM needs half the CPU time)
     broker.py run       measure both and stop Kafka (more than an hour); it begins with `warm` unless that ran before
     broker.py stop      stop the Kafka broker that `warm` started
+    broker.py durable   compare synced writes on one and three nodes (8 minutes); `durable --help` has its options
 
-Options: --parts a,b of produce (README's row: three runs of five passes, each with a new node and a new Kafka that five more passes have
-warmed), load (all rows) and lifecycle (start, restart and many partitions); --only REGEX
-measures only the rows whose names match; --full doubles record counts and durations; --passes N measures the other rows N times (default
-3); --before BINARY adds an earlier build to `produce`. The brokers take their passes in turn, and the tables have medians.
+In `run`, neither broker syncs before it acknowledges. Its options: --parts a,b of produce (README's row: three runs of five passes, each
+with a new node and a new Kafka that five more passes have warmed), load (all rows) and lifecycle (start, restart and many partitions);
+--only REGEX measures only the rows whose names match; --full doubles record counts and durations; --passes N measures the other rows N
+times (default 3); --before BINARY adds an earlier build to `produce`. The brokers take their passes in turn, and the tables have medians.
 
 Environment: MILLSTREAM_BINARY (target/release/millstream), BENCH_DIR (data; default ~/.cache/millstream/bench), PEERS_LIBS (a folder
 for Kafka's jars). Nothing else should run meanwhile.
@@ -39,6 +40,8 @@ HZ = os.sysconf("SC_CLK_TCK")
 KAFKA = f"Apache Kafka {results.version('kafka')}"
 README_ROW = "produce 1 KiB, acks=all, default batches"
 README_RUNS, README_PASSES = 3, 5
+# Kafka's default, for a node whose peer does not sync. The node's internal topics still do.
+NO_SYNCS = "log.flush.interval.messages=9223372036854775807"
 # A warm Kafka has had load, so `lifecycle` measures the new brokers.
 ALL_ROWS = "^(?!idle, before load)"
 # For the rows of measure.py: the key of each compared figure, an ending for the row's name, and the unit.
@@ -211,6 +214,11 @@ class Millstream:
         shutil.rmtree(self.data, ignore_errors=True)
 
 
+class Unsynced(Millstream):
+    """A node that acknowledges without a sync, as Kafka does by default."""
+    settings = (*Millstream.settings, NO_SYNCS)
+
+
 def alive(pid):
     """Returns whether the process still has a thread. It holds its files and the folder lock until the last thread exits."""
     process = pathlib.Path(f"/proc/{pid}")
@@ -305,9 +313,9 @@ def beside_kafka(nodes, only, passes, args, warm_passes=1):
 
 
 def produce(args):
-    nodes = {"Produce": Millstream()}
+    nodes = {"Produce": Unsynced()}
     if args.before:
-        nodes["Produce, with the build of --before"] = before = Millstream("millstream-before")
+        nodes["Produce, with the build of --before"] = before = Unsynced("millstream-before")
         before.binary = args.before.resolve()
     runs = [list(map(figures, beside_kafka(nodes.values(), README_ROW, README_PASSES, args, warm_passes=README_PASSES))) for _ in range(README_RUNS)]
     for side, title in enumerate(nodes, 1):
@@ -319,7 +327,7 @@ def produce(args):
 
 
 def load(args):
-    theirs, ours = beside_kafka([Millstream()], args.only or ALL_ROWS, args.passes, args)
+    theirs, ours = beside_kafka([Unsynced()], args.only or ALL_ROWS, args.passes, args)
     table = results.Comparison("Broker", KAFKA)
     listed = lambda values: " / ".join(map(results.number, values))
     for (name, unit), own in figures(ours).items():
@@ -391,13 +399,17 @@ def run(args):
     if "load" in args.parts:
         load(args)
     if "lifecycle" in args.parts:
-        theirs, ours = map(lifecycles, (Kafka, Millstream))
+        theirs, ours = map(lifecycles, (Kafka, Unsynced))
         table = results.Comparison("Start and many partitions", KAFKA)
         for row in ours:
             table.add(*row, theirs[row], ours[row])
 
 
 def main():
+    if sys.argv[1:2] == ["durable"]:
+        # That module imports this one.
+        import durable
+        return durable.main(sys.argv[2:])
     parts = ["produce", "load", "lifecycle"]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("what", choices=("warm", "run", "stop"))

@@ -29,25 +29,26 @@ NODES = DIR / "cluster-millstream"
 
 
 @contextlib.contextmanager
-def millstream():
-    """Runs three nodes. Yields their addresses and process ids, in the order of the node ids."""
-    with nodes(3) as (listeners, processes):
+def millstream(settings=(broker.NO_SYNCS,)):
+    """Runs three nodes, by default without syncs, like Kafka. Yields their addresses and process ids, in the order of the node ids."""
+    with nodes(3, settings) as (listeners, processes):
         yield [one["kafka"] for one in listeners], [str(process.pid) for process in processes]
 
 
 @contextlib.contextmanager
-def nodes(count, settings=(), data=None):
-    """Runs a cluster, whose first node starts with a copy of the folder `data`. Yields the listeners and the processes."""
+def nodes(count, settings=(), data=None, folder=NODES):
+    """Runs a cluster in `folder`, whose first node starts with a copy of the folder `data`. Yields the listeners and the processes."""
     binary = broker.variable("MILLSTREAM_BINARY", "the path of the binary, such as target/release/millstream")
+    shutil.rmtree(folder, ignore_errors=True)
     shutil.rmtree(NODES, ignore_errors=True)
     NODES.mkdir(parents=True)
     if data:
-        shutil.copytree(data, NODES / "1")
+        shutil.copytree(data, folder / "1")
     names = [str(node + 1) for node in range(count)]
     processes, listeners = [], []
     try:
         for node in names:
-            command = [binary, "serve", "--data-dir", NODES / node, "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0",
+            command = [binary, "serve", "--data-dir", folder / node, "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0",
                        "--set", "cluster.listener=127.0.0.1:0", *(["--join", listeners[0]["cluster"]] if listeners else []),
                        *(f"--set={setting}" for setting in settings)]
             with open(NODES / f"{node}.log", "w") as log:
@@ -60,7 +61,7 @@ def nodes(count, settings=(), data=None):
         for node, process in zip(names, processes):
             process.kill()
             process.wait()
-            shutil.rmtree(NODES / node, ignore_errors=True)
+            shutil.rmtree(folder / node, ignore_errors=True)
 
 
 def listeners_of(process):
@@ -73,19 +74,19 @@ def listeners_of(process):
 
 
 @contextlib.contextmanager
-def kafka():
-    """Runs three Apache Kafka nodes. Yields their addresses and process ids."""
-    KAFKA.wipe()
-    addresses = [f"127.0.0.1:{port}" for port in (19092, 19192, 19292)]
+def kafka(count=3, peer=KAFKA):
+    """Runs up to three Apache Kafka nodes. Yields their addresses and process ids."""
+    peer.wipe()
+    addresses = [f"127.0.0.1:{port}" for port in (19092, 19192, 19292)[:count]]
     try:
-        KAFKA.sh("start", 3, 19092)
+        peer.sh("start", count, 19092)
         with wire.Connection(addresses[0], broker.LIMIT_S) as connection:
-            broker.until(lambda: len(wire.metadata(connection, "none")[0]) == 3, "three Kafka brokers")
-        yield addresses, KAFKA.sh("pids").split(",")
+            broker.until(lambda: len(wire.metadata(connection, "none")[0]) == count, "all Kafka brokers")
+        yield addresses, peer.sh("pids").split(",")
     finally:
         # A clean shutdown would wait for the controller quorum, which no longer exists.
-        subprocess.run(["kill", "-KILL", *KAFKA.sh("pids").split(",")], stderr=subprocess.DEVNULL)
-        KAFKA.wipe()
+        subprocess.run(["kill", "-KILL", *peer.sh("pids").split(",")], stderr=subprocess.DEVNULL)
+        peer.wipe()
 
 
 def cpu_s_per_gib(label, addresses, pids, args):
@@ -148,7 +149,7 @@ def run(args):
 
 
 def fencing(args):
-    with millstream() as (addresses, _), wire.Connection(addresses[0], broker.LIMIT_S) as connection:
+    with millstream(settings=()) as (addresses, _), wire.Connection(addresses[0], broker.LIMIT_S) as connection:
         wire.create_topic(connection, "trickle", 6, 3, [("min.insync.replicas", "2")])
         is_refused = lambda: any(wire.produce_errors(connection.call(wire.PRODUCE, wire.produce_body("trickle", range(6), wire.batch(b"x")))).values())
         broker.until(lambda: not is_refused(), "the first acknowledgement")

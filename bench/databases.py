@@ -84,11 +84,11 @@ class Database:
 
 
 class Millstream:
-    """A node with default settings."""
+    """A node without syncs, like Debezium's Kafka."""
     label = "Millstream"
 
     def __init__(self):
-        self.node = Node()
+        self.node = Node(broker.NO_SYNCS)
         self.node.start()
         self.bootstrap = self.node.bootstrap
 

@@ -87,13 +87,15 @@ class Java:
 class Node(broker.Millstream):
     """A Millstream node, controlled through its HTTP API."""
 
-    def __init__(self):
+    def __init__(self, *settings):
         super().__init__("functions-millstream")
+        self.settings = settings
         self.http = f"127.0.0.1:{broker.free_port()}"
         self.built = set()
 
     def command(self):
-        return [str(self.binary), "serve", "--data-dir", str(self.data), "--kafka", self.bootstrap, "--http", self.http]
+        return [str(self.binary), "serve", "--data-dir", str(self.data), "--kafka", self.bootstrap, "--http", self.http,
+                *(f"--set={setting}" for setting in self.settings)]
 
     def call(self, method, path, body=None):
         component = isinstance(body, bytes)
@@ -300,7 +302,7 @@ def run_shards(args):
 
 
 def run(args):
-    kafka, node = broker.Kafka("functions-kafka"), Node()
+    kafka, node = broker.Kafka("functions-kafka"), Node(broker.NO_SYNCS)
     kafka.wipe()
     kafka = broker.Kafka("functions-kafka")
     compared = [case for case in COMPARISONS if case in args.cases]

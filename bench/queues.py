@@ -15,7 +15,7 @@ import subprocess
 import time
 
 import results
-from broker import DIR, PEERS, Millstream, cpu_s, free_port, rss_mib, until
+from broker import DIR, PEERS, Unsynced, cpu_s, free_port, rss_mib, until
 
 WORKERS = 16
 BODY_BYTES = 200
@@ -23,7 +23,7 @@ FIGURES = [("CPU", "CPU us/message"), ("throughput", "messages per second"), ("p
            ("p99 of a deletion", "ms"), ("memory", "MiB")]
 
 
-class Node(Millstream):
+class Node(Unsynced):
     def __init__(self):
         super().__init__("queues")
         self.http_port = free_port()

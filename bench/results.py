@@ -48,10 +48,10 @@ class Table:
 
 
 class Comparison(Table):
-    """Figures of Millstream and a peer. report.py looks for losses in all of them."""
+    """Figures of Millstream and a peer. report.py looks for losses in all of them. `beside` names more columns, which `add` takes by that keyword."""
 
-    def __init__(self, title, peer):
-        super().__init__(title, f"| row | unit | {peer} | Millstream | cost | remarks |", peer)
+    def __init__(self, title, peer, beside=()):
+        super().__init__(title, line(["row", "unit", peer, "Millstream", "cost", *beside, "remarks"]), peer)
         self.content["is_comparison"] = True
 
     def add(self, name, unit, theirs, ours, passes=(), remark="", **more):
@@ -105,7 +105,7 @@ def compared(row):
     """Returns the cells of a comparison's row."""
     passes = f"peer's passes: {' / '.join(map(number, row['passes']))}" if len(row["passes"]) > 1 else ""
     remarks = [row["remark"], passes, "" if is_steady(row) else "not steady"]
-    return [row["name"], row["unit"], number(row["theirs"]), number(row["ours"]), cost_text(row), "; ".join(filter(None, remarks))]
+    return [row["name"], row["unit"], number(row["theirs"]), number(row["ours"]), cost_text(row), *row.get("beside", ()), "; ".join(filter(None, remarks))]
 
 
 def cells(text):

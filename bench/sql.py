@@ -76,7 +76,7 @@ PLAIN = {"table": "plain", "key": "_key", "who": "_value->>'who'", "kind": "_val
 
 class Node(functions.Node):
     def __init__(self):
-        super().__init__()
+        super().__init__(broker.NO_SYNCS)
         self.postgres = f"127.0.0.1:{broker.free_port()}"
 
     def command(self):
@@ -185,7 +185,7 @@ def measure_by_key(node, database, args):
             begin = broker.family_cpu_s(pid)
             *medians, runs = repeat(connections, sql, protocol == "prepared", args)
             remark = f"{1000 * (broker.family_cpu_s(pid) - begin) / runs:.2f} CPU ms"
-            table.add(name + suffix, "ms", *medians, remark=remark + ("; PostgreSQL without fsync" if not sql.startswith("SELECT") else ""))
+            table.add(name + suffix, "ms", *medians, remark=remark + ("; both without syncs" if not sql.startswith("SELECT") else ""))
             if is_in_mean:
                 pairs.append((*medians, name + suffix))
 

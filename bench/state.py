@@ -85,6 +85,8 @@ class View:
         self.ports = [{name: f"127.0.0.1:{broker.free_port()}" for name in ("kafka", "http", "cluster")} for _ in range(3 if has_standby else 1)]
         self.bootstrap = ",".join(ports["kafka"] for ports in self.ports)
         self.nodes, self.creation = {}, None
+        # The broker of Kafka Streams does not sync, and `large` has no peer.
+        self.options = [] if "large" in args.lines else ["--set", broker.NO_SYNCS]
 
     def start_broker(self):
         shutil.rmtree(self.folder, ignore_errors=True)
@@ -97,7 +99,7 @@ class View:
     def start_node(self, node):
         ports = self.ports[node]
         command = [self.binary, "serve", "--data-dir", self.folder / str(node), "--kafka", ports["kafka"], "--http", ports["http"],
-                   "--set", f"cluster.listener={ports['cluster']}", *(["--join", self.ports[0]["cluster"]] if node else [])]
+                   "--set", f"cluster.listener={ports['cluster']}", *self.options, *(["--join", self.ports[0]["cluster"]] if node else [])]
         with open(broker.DIR / "state-millstream.out", "a") as log:
             self.nodes[node] = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True)
         cluster.listeners_of(self.nodes[node])
