@@ -1,5 +1,6 @@
 //! Tests that need root and cgroups, which `cargo xtask lab` runs. `clients/python/lab` has their
-//! steps. Those with a limit of memory fail if the kernel kills a process.
+//! steps. Those with a limit of memory fail if the kernel kills a process. The power failures of
+//! `clients/python/power_failure.py` need only root.
 
 use millstream_e2e::{binary, run_script};
 use serde_json::Value;
@@ -62,6 +63,26 @@ fn containers_run_as_printed_in_kubernetes() {
 #[ignore = "needs root: `cargo xtask lab`"]
 fn containers_of_512_mib_lose_nothing_in_faults() {
     engines("faults");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask lab`"]
+fn power_failure_of_one_node_loses_nothing() {
+    power_failure("1");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask lab`"]
+fn power_failure_of_three_nodes_loses_nothing() {
+    power_failure("3");
+}
+
+/// Cuts the power under this number of nodes, and prints the figures of each round.
+fn power_failure(nodes: &str) {
+    let binary = binary().display().to_string();
+    for figures in run_script("power_failure.py", &[&binary, nodes], &[]) {
+        eprintln!("{figures}");
+    }
 }
 
 /// Runs a case in a new Docker or Kubernetes, and prints its figures.
