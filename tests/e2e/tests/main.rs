@@ -3,6 +3,7 @@
 #![cfg(test)]
 #![allow(clippy::disallowed_methods, reason = "tests use real time and threads")]
 
+mod aborted_outputs;
 mod admission;
 mod alerts;
 mod aws_profiles;
