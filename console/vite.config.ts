@@ -40,14 +40,15 @@ export default defineConfig({
   build: {
     outDir: output,
     emptyOutDir: true,
-    chunkSizeWarningLimit: 900,
-    rollupOptions: {
+    // For older browsers, `light-dark()` is replaced with variables that Mantine's color scheme does not set.
+    cssTarget: ['chrome123', 'firefox120', 'safari17.5'],
+    chunkSizeWarningLimit: 1000,
+    // The node lists every file in `crates/api/http/src/console.rs`. Code that two lazy pages share becomes a new one.
+    rolldownOptions: {
       output: {
         entryFileNames: 'app.js',
         chunkFileNames: '[name].js',
         assetFileNames: '[name][extname]',
-        // The node lists every file, so code that two pages share must not become a file of its own.
-        experimentalMinChunkSize: 10_000,
       },
     },
   },

@@ -1,8 +1,7 @@
 // A line chart over time, drawn by uPlot.
 
 import { useComputedColorScheme } from '@mantine/core'
-import { useElementSize } from '@mantine/hooks'
-import { useEffect, useRef } from 'react'
+import { useEffect, useRef, useState } from 'react'
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
 import { moment, useZone } from './time'
@@ -43,7 +42,13 @@ export function Chart({
   /** Called with a range of time, in seconds, that the user has dragged over. */
   onRange?: (from: number, to: number) => void
 }) {
-  const { ref, width } = useElementSize()
+  const ref = useRef<HTMLDivElement>(null)
+  const [width, setWidth] = useState(0)
+  useEffect(() => {
+    const observer = new ResizeObserver(([entry]) => setWidth(entry!.contentRect.width))
+    observer.observe(ref.current!)
+    return () => observer.disconnect()
+  }, [])
   const plot = useRef<uPlot>(null)
   const picked = useRef(onRange)
   picked.current = onRange

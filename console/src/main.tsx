@@ -1,6 +1,6 @@
 // Entry point: theme, providers and the shell around the pages.
 
-import { MantineProvider, createTheme } from '@mantine/core'
+import { MantineProvider, createTheme, v8CssVariablesResolver } from '@mantine/core'
 import '@mantine/core/styles.css'
 import { ModalsProvider } from '@mantine/modals'
 import { Notifications } from '@mantine/notifications'
@@ -39,7 +39,7 @@ const theme = createTheme({
 })
 
 createRoot(document.getElementById('root')!).render(
-  <MantineProvider theme={theme} defaultColorScheme="auto">
+  <MantineProvider theme={theme} cssVariablesResolver={v8CssVariablesResolver} defaultColorScheme="auto">
     <Notifications position="bottom-right" />
     <ModalsProvider>
       <Authenticated>

@@ -283,7 +283,7 @@ export default function FunctionForm({
   return (
     // The form has no submit button, because Enter in a field would deploy the template.
     <form ref={frame}>
-      <Grid gutter="lg">
+      <Grid gap="lg">
         <Grid.Col span={{ base: 12, sm: 4, lg: 3.5 }}>
           <Stack gap={8}>
             <TextInput

@@ -4,7 +4,7 @@
 
 const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
-const { picture, runJobs } = require('./console-jobs')
+const { picture, runJobs, textField } = require('./console-jobs')
 
 const [, , address, url, pictures, executablePath, psql, ...psqlArguments] = process.argv
 const base = `http://${address}`
@@ -17,9 +17,9 @@ const click = (name) => page.getByRole('button', { name, exact: true }).click()
 async function startConnector(type, name) {
   await page.goto(`${base}/#/connectors`)
   await click('New connector')
-  await page.getByRole('textbox', { name: 'Type' }).click()
+  await textField(page, 'Type').click()
   await page.getByRole('option', { name: `${type} (` }).click()
-  await page.getByRole('textbox', { name: 'Name' }).fill(name)
+  await textField(page, 'Name').fill(name)
   await page.getByLabel(/^url/).fill(url)
 }
 
@@ -47,7 +47,7 @@ const JOBS = {
   },
   async 'see the databases in the flow'() {
     await startConnector('postgres', 'report')
-    await page.getByRole('textbox', { name: 'Topics' }).pressSequentially('shop.public.orders,')
+    await textField(page, 'Topics').pressSequentially('shop.public.orders,')
     await page.getByLabel(/^url/).fill(url.replace(/shop$/, 'reports'))
     await click('Create connector')
     await see('Specification')

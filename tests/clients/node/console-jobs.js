@@ -5,6 +5,9 @@ const { chromium } = require('playwright-core')
 
 const picture = (page, folder, name) => folder && page.screenshot({ path: `${folder}/${name.replace(/\W+/g, '-')}.png`, animations: 'disabled' })
 
+/** Finds a text field, with or without a list of choices. */
+const textField = (page, name) => page.getByRole('textbox', { name }).or(page.getByRole('combobox', { name }).and(page.locator('input')))
+
 async function run(jobs, { executablePath, pictures, opened }) {
   const browser = await chromium.launch({ executablePath, args: ['--disable-background-networking', '--no-first-run'] })
   const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, reducedMotion: 'reduce' })
@@ -24,4 +27,4 @@ async function run(jobs, { executablePath, pictures, opened }) {
 
 const runJobs = (jobs, options) => run(jobs, options).then(() => 0, (error) => (console.error(error.message), 1)).then(process.exit)
 
-module.exports = { picture, runJobs }
+module.exports = { picture, runJobs, textField }

@@ -2,7 +2,7 @@
 // the pictures, and the path of Chromium. Prints a JSON line for each finished job.
 
 const assert = require('node:assert/strict')
-const { runJobs } = require('./console-jobs')
+const { runJobs, textField } = require('./console-jobs')
 
 const [, , address, pictures, executablePath] = process.argv
 const base = `http://${address}`
@@ -13,7 +13,7 @@ const click = (name) => page.getByRole('button', { name, exact: true }).click()
 const input = (name) => page.getByLabel(new RegExp(`^${name}( \\*)?$`))
 
 async function choose(name, option) {
-  await page.getByRole('textbox', { name }).click()
+  await textField(page, name).click()
   await page.getByRole('option', { name: option }).click()
 }
 
@@ -38,7 +38,7 @@ const JOBS = {
     await page.goto(`${base}/#/connectors`)
     await click('New connector')
     await choose('Type', 'singer (source)')
-    await page.getByRole('textbox', { name: 'Name' }).fill('crm')
+    await textField(page, 'Name').fill('crm')
     await choose('program', 'tap')
     await see('The name of the account.')
     await input('account').fill('acme')

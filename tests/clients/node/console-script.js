@@ -3,7 +3,7 @@
 
 const assert = require('node:assert/strict')
 const { readFileSync } = require('node:fs')
-const { runJobs } = require('./console-jobs')
+const { runJobs, textField } = require('./console-jobs')
 
 const [, , address, pictures, executablePath] = process.argv
 const base = `http://${address}`
@@ -25,7 +25,7 @@ const REPAIRED = SCRIPT.replace('.toUpperCase()', '?.toUpperCase() ?? "NOBODY"')
 
 const see = (text) => page.getByText(text).first().waitFor()
 const click = (name) => page.getByRole('button', { name, exact: true }).click()
-const field = (name) => page.getByRole('textbox', { name })
+const field = (name) => textField(page, name)
 const spec = async () => (await api('GET', 'functions/large')).spec
 
 async function api(method, path, body) {

@@ -7,6 +7,7 @@ const { once } = require('node:events')
 const { createServer } = require('node:http')
 const { createInterface } = require('node:readline')
 const { chromium } = require('playwright-core')
+const { textField } = require('./console-jobs')
 const { startProxy } = require('./proxy')
 
 const [, , binary, folder, pictures, executablePath] = process.argv
@@ -66,7 +67,7 @@ async function api(method, path, body) {
 const see = (text) => page.getByText(text).first().waitFor()
 const button = (name) => page.getByRole('button', { name, exact: true })
 const click = (name) => button(name).click()
-const fill = (name, value) => page.getByRole('textbox', { name }).last().fill(value)
+const fill = (name, value) => textField(page, name).last().fill(value)
 const open = (path) => page.goto(`${base}/#/${path}`)
 const picture = (name) => pictures && page.screenshot({ path: `${pictures}/${name.replace(/\W+/g, '-').slice(0, 50)}.png`, animations: 'disabled' })
 
@@ -163,8 +164,8 @@ const JOBS = {
     await click('New user')
     await fill('Name', 'app')
     await page.locator('[name=password]').fill(PASSWORD)
-    for (const [name, topics] of [['Reads the topics', 'airports,'], ['Writes the topics', 'app-*,']]) await page.getByRole('textbox', { name }).pressSequentially(topics)
-    await page.getByRole('textbox', { name: 'Name' }).click()
+    for (const [name, topics] of [['Reads the topics', 'airports,'], ['Writes the topics', 'app-*,']]) await textField(page, name).pressSequentially(topics)
+    await textField(page, 'Name').click()
     await picture('new user')
     await save()
     await see('No role')
