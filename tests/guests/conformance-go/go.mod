@@ -1,5 +1,6 @@
 module conformance-go
 
+// The oldest version that a function can name.
 go 1.24
 
 require millstream v0.0.0

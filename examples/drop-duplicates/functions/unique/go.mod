@@ -1,6 +1,6 @@
 module function/drop-duplicates
 
-go 1.24
+go 1.27
 
 require millstream v0.0.0
 

@@ -148,7 +148,7 @@ pub fn run(command: &mut Command) -> Result<String, Error> {
         }
         "pnpm" | "yarn" | "bun" => "Install it, or delete its lock file to build with npm",
         "python3" => PYTHON_HINT,
-        "go" => "Install Go 1.24 or later: https://go.dev/doc/install",
+        "go" => "Install Go 1.27 or later: https://go.dev/doc/install",
         "bash" => "Install bash",
         _ => INSTALL_HINT,
     };
