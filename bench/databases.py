@@ -9,7 +9,7 @@ That probe begins when the machine has settled, and warms up for half of --secon
 All passes share the same JVMs; Debezium's best pass counts, and Millstream's last. CPU time covers the worker and its broker, or the
 whole node, but never the database. Both sides write Debezium's envelope as JSON without schemas.
 
-Environment: MILLSTREAM_BINARY, BENCH_DIR and PEERS_LIBS as for broker.py. Needs Java 17, Maven, PostgreSQL and the
+Environment: MILLSTREAM_BINARY, BENCH_DIR and PEERS_LIBS as for broker.py. Needs Java 25, Maven, PostgreSQL and the
 Python packages confluent-kafka and psycopg. Nothing else should run meanwhile.
 """
 import argparse

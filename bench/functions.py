@@ -12,7 +12,7 @@ Options: --cases a,b of filter, count, avro, lookup, sql (skipped by a binary wi
 rust-scanner, js, js-row, go, python; --rounds N (2); --records N and --warm N; --guarantee exactly-once (the default, as for functions)
 or at-least-once, for both sides.
 
-Environment: MILLSTREAM_BINARY, BENCH_DIR and PEERS_LIBS as for broker.py. Needs Java 17 or later. Nothing else should run meanwhile.
+Environment: MILLSTREAM_BINARY, BENCH_DIR and PEERS_LIBS as for broker.py. Needs Java 25 or later. Nothing else should run meanwhile.
 """
 import argparse
 import asyncio

@@ -13,7 +13,7 @@ The memory is the largest sample of node and workers. To compare two binaries qu
 The remarks compare the numbers of result rows: the view's with those of the batch query and of Flink.
 q4, q9, q18 and q20 keep much state. They have their own table, so a run of only these leaves the other table as it is.
 
-Environment: BENCH_DIR as for broker.py. Needs Java 17 or later, and Maven for the first run. Nothing else should run meanwhile.
+Environment: BENCH_DIR as for broker.py. Needs Java 25 or later, and Maven for the first run. Nothing else should run meanwhile.
 """
 import argparse
 import functools

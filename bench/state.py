@@ -15,7 +15,7 @@ The view joins the latest rows of orders and customers, which are JSON with rand
 deletions. CPU time covers the node and its workers, or the application and its broker. A step ends when a consumer of committed records
 sees the result of a last change to both tables.
 
-Environment: MILLSTREAM_BINARY, BENCH_DIR and PEERS_LIBS as for broker.py. Needs Java 17 or later and
+Environment: MILLSTREAM_BINARY, BENCH_DIR and PEERS_LIBS as for broker.py. Needs Java 25 or later and
 `pip install duckdb`. Nothing else should run meanwhile.
 """
 import argparse

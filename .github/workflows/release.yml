@@ -24,10 +24,10 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: actions/setup-node@v4
         with:
-          node-version: "20"
+          node-version: "26"
       - run: rustup toolchain install
       - name: Compare the tag with the version
         run: |

@@ -24,18 +24,24 @@ runs:
       run: rustup toolchain install
     - uses: actions/setup-python@v5
       with:
-        python-version: "3.11"
+        python-version-file: .python-version
     - uses: actions/setup-node@v4
       with:
-        node-version: "20"
+        node-version: "26"
     - uses: actions/setup-go@v5
       with:
-        go-version: "1.26"
+        go-version: "1.27"
         cache: false
     - uses: actions/setup-java@v4
       with:
         distribution: temurin
-        java-version: "17"
+        java-version: "25"
+    - name: Install Maven
+      shell: bash
+      run: |
+        version=3.10.3
+        curl -fsS "https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/$version/apache-maven-$version-bin.tar.gz" | tar -xzC "$RUNNER_TEMP"
+        echo "$RUNNER_TEMP/apache-maven-$version/bin" >> "$GITHUB_PATH"
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none

@@ -1,6 +1,6 @@
 module millstream.dev/bench
 
-go 1.26.8
+go 1.27
 
 require (
 	github.com/twmb/franz-go v1.22.2

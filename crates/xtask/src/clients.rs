@@ -24,6 +24,7 @@ pub fn install(root: &Path, set: Set) -> Result<(), String> {
     install_java_program(&cache, &sources, "jdbc", "Jdbc")?;
     if set >= Set::Full {
         install_moto_tests(&cache, &sources)?;
+        install_reference_node(&cache)?;
         install_pgx(&cache, &sources.join("pgx"))?;
         install_java_program(&cache, &sources, "event-ruler", "EventRuler")?;
     }
@@ -41,13 +42,25 @@ pub fn install_python(root: &Path, name: &str, source: &str) -> Result<PathBuf, 
     install_requirements(name, &requirements)
 }
 
-/// Creates a Python environment with the packages that a file lists, and returns its path.
+/// Creates a Python environment with the packages that a file lists, and returns its path. A line
+/// such as `# python=3.12` selects that interpreter of conda-forge.
 pub fn install_requirements(name: &str, requirements: &Path) -> Result<PathBuf, String> {
     let cache = folder()?;
     let python = cache.join(name);
-    step(&cache, name, name, &read(requirements)?, || {
+    let wanted = read(requirements)?;
+    let version = wanted
+        .lines()
+        .find_map(|line| line.strip_prefix("# python="));
+    let interpreter = match version {
+        Some(version) => {
+            let package = format!("python={version}");
+            install_conda(&format!("python-{version}"), &[&package])?.join("bin/python3")
+        }
+        None => PathBuf::from("python3"),
+    };
+    step(&cache, name, name, &wanted, || {
         passes(
-            Command::new("python3")
+            Command::new(interpreter)
                 .args(["-m", "venv", "--clear"])
                 .arg(&python),
         )?;
@@ -80,6 +93,15 @@ pub fn install_npm(name: &str, source: &Path, file_names: &[&str]) -> Result<Pat
         )
     })?;
     Ok(prefix)
+}
+
+/// Installs the Node.js whose results the engine of scripts gives. Later versions format and sort
+/// differently, and the output of a deployed function must not change.
+fn install_reference_node(cache: &Path) -> Result<(), String> {
+    let program = install_conda("nodejs-20", &["nodejs=20.20.2", "icu=78.3"])?.join("bin/node");
+    let link = cache.join("reference-node");
+    let _ = fs::remove_file(&link);
+    std::os::unix::fs::symlink(program, &link).map_err(files::failed(&link))
 }
 
 /// Unpacks moto's tests of SQS, which only its source package has.
@@ -377,7 +399,7 @@ fn install_java_program(
 
 /// Installs the emulator of Azure Blob Storage, and returns its folder.
 pub fn install_azurite() -> Result<PathBuf, String> {
-    const PACKAGE: &str = "azurite@3.37.0";
+    const PACKAGE: &str = "azurite@3.38.0";
     let cache = folder()?;
     let prefix = cache.join("azurite");
     step(&cache, "azurite", "azurite", PACKAGE, || {
@@ -408,7 +430,7 @@ pub fn install_conda(name: &str, packages: &[&str]) -> Result<PathBuf, String> {
         let mut create = Command::new("micromamba");
         create.args(["create", "-q", "-y", "-c", "conda-forge", "-p"]);
         passes(create.arg(&prefix).args(packages))
-            .map_err(|error| format!("{error}\nthe long tests install {name} with micromamba"))
+            .map_err(|error| format!("{error}\nthe tests install {name} with micromamba"))
     })?;
     Ok(prefix)
 }

@@ -57,7 +57,7 @@ fn python(tree: &Tree<'_>) -> Result<(), String> {
     let tools = clients::install_requirements("lint-python", &settings().join("python.txt"))?;
     let mut ruff = tree.command(tools.join("bin/ruff"));
     ruff.args(["check", "--quiet", "--no-cache", "--isolated"]);
-    passes(ruff.arg("--target-version=py311").args(&new))?;
+    passes(ruff.arg("--target-version=py314").args(&new))?;
     // One run refuses two scripts of the same name.
     for path in new.into_iter().filter(|path| !is_python_test(path)) {
         let mut mypy = tree.command(tools.join("bin/mypy"));

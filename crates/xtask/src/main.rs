@@ -98,7 +98,7 @@ enum Step {
         #[arg(long, default_value_t = 60)]
         seconds: u64,
     },
-    /// Checks that the product compiles for another platform (needs micromamba).
+    /// Checks that the product compiles for another platform (needs rustup and micromamba).
     Cross {
         /// `aarch64-apple-darwin` or `aarch64-unknown-linux-gnu`.
         target: String,

@@ -6,7 +6,7 @@ mod needs;
 use crate::clients;
 use crate::command::{output, passes, target_folder};
 use crate::test::Set;
-use needs::{FULL_NEEDS, MICROMAMBA, NAMESPACE_PROBE, NAMESPACE_SETTINGS, NEEDS, Need, Remedy};
+use needs::{FULL_NEEDS, NAMESPACE_PROBE, NAMESPACE_SETTINGS, NEEDS, Need, Remedy};
 use std::fs;
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
@@ -98,8 +98,7 @@ impl Missing {
         let system = System::parse(&fs::read_to_string("/etc/os-release").unwrap_or_default());
         let mut missing = Self::default();
         let full = FULL_NEEDS.iter().filter(|_| set >= Set::Full);
-        let long = (set == Set::All).then_some(&MICROMAMBA);
-        for need @ Need(name, probe, _) in NEEDS.iter().chain(full).chain(long) {
+        for need @ Need(name, probe, _) in NEEDS.iter().chain(full) {
             if !shell(probe, &[]).is_some_and(|printed| is_recent(name, &printed)) {
                 missing.add(*need, system);
             }

@@ -19,7 +19,7 @@ struct Check(&'static str, &'static str);
 
 /// Servers and tools from conda-forge, which are installed for the checks that name them, as in
 /// `MILLSTREAM_TEST_MYSQL={mysql}`.
-const SERVERS: [(&str, &[&str]); 11] = [
+const SERVERS: [(&str, &[&str]); 13] = [
     ("actionlint", &["actionlint=1.7", "shellcheck"]),
     ("containers", &["kubernetes-helm=4", "docker-compose=5"]),
     // Exact versions, because other compilers give other bytes than the checked-in engine.
@@ -32,6 +32,8 @@ const SERVERS: [(&str, &[&str]); 11] = [
             "llvm-tools-19=19.1.7",
         ],
     ),
+    // Spark 4.1 fails on Java 25.
+    ("java-21", &["openjdk=21"]),
     ("minio", &["minio-server=2025.01.20.14.49.07"]),
     ("mongodb", &["mongodb=8.3"]),
     ("mysql", &["mysql-server=8.4", "mysql-client=8.4"]),
@@ -39,6 +41,8 @@ const SERVERS: [(&str, &[&str]); 11] = [
     ("opentofu", &["opentofu", "terraform-provider-aws=6"]),
     ("postgres", &["postgresql=18"]),
     ("prometheus", &["prometheus"]),
+    // For the Airbyte source of the guide.
+    ("python-3.12", &["python=3.12"]),
     ("strace", &["strace"]),
 ];
 
@@ -245,7 +249,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-taps",
-        "cargo test --workspace --test e2e tour::taps_ -- --ignored",
+        "MILLSTREAM_TEST_OLD_PYTHON={python-3.12} cargo test --workspace --test e2e tour::taps_ -- --ignored",
     ),
     Check(
         "all-flink",
@@ -274,7 +278,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-lake-spark",
-        "MILLSTREAM_TEST_SPARK={spark} \
+        "MILLSTREAM_TEST_SPARK={spark} JAVA_HOME={java-21}/lib/jvm \
          cargo test --workspace --test e2e lake:: -- --include-ignored",
     ),
     Check(

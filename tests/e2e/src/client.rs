@@ -22,7 +22,12 @@ fn script(program: &str) -> Command {
     let clients = clients_folder();
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients");
     if program.ends_with(".js") {
-        let mut command = Command::new("node");
+        // These programs compare the engine of scripts with the Node.js that it follows.
+        let mut command = if program.starts_with("libraries/") {
+            Command::new(clients.join("reference-node"))
+        } else {
+            Command::new("node")
+        };
         command
             .arg(sources.join("node").join(program))
             .env("NODE_PATH", clients.join("node/node_modules"));

@@ -222,7 +222,10 @@ fn opentofu_page_runs_as_printed() {
 #[test]
 #[ignore = "installs an Airbyte source; `cargo xtask test --all` runs it"]
 fn taps_guide_runs_as_printed() {
-    run_page(TAPS_GUIDE);
+    let python = std::env::var("MILLSTREAM_TEST_OLD_PYTHON").expect("`--all` sets it");
+    let terminal = Terminal::open();
+    terminal.printed(&format!("ln -s '{python}/bin/python3.12' ../tools"));
+    paste_into(terminal, TAPS_GUIDE).stop_node();
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 const SUMMARY: &str = "Kafka-compatible streaming data platform";
 /// The package of PyPI that writes a wheel's list of hashes and its zip file.
-const WHEEL_TOOL: &str = "wheel==0.45.1";
+const WHEEL_TOOL: &str = "wheel==0.48.0";
 /// PyPI refuses a larger file.
 const WHEEL_BYTES_MAX: u64 = 100_000_000;
 /// Compresses a file into a folder, and names it by its hash. Higher presets take minutes.

@@ -26,10 +26,13 @@ pub const NEEDS: &[Need] = &[
     Need("kill", "env kill -0 $$", Packages("procps")),
     Need("openssl", "has openssl", Packages("openssl")),
     Need("zstd", "has zstd", Packages("zstd")),
+    // DuckDB 1.5 and lz4 have no build for Python 3.15.
     Need(
-        "Python 3.11 or later",
+        "Python 3.14 or later",
         "python3 --version",
-        Packages("python3"),
+        Advice(
+            "install 3.14, which `.python-version` names, with pyenv or from https://python.org",
+        ),
     ),
     Need(
         "Python's venv and pip",
@@ -37,20 +40,22 @@ pub const NEEDS: &[Need] = &[
         Packages("python3-venv python3-pip"),
     ),
     Need(
-        "JDK 17 or later",
+        "JDK 25 or later",
         "has java jar && javac --version",
-        Packages("default-jdk-headless"),
+        Advice("install it from https://adoptium.net"),
     ),
-    Need("Maven", "has mvn", Packages("maven")),
-    // Debian 12 has only older versions of these two.
     Need(
-        "Node.js 20 or later",
+        "Maven 3.10 or later",
+        "mvn --batch-mode --version",
+        Advice("install it from https://maven.apache.org"),
+    ),
+    Need(
+        "Node.js 26 or later",
         "has npm npx && node --version",
         Advice("install it, including npm, from https://nodejs.org"),
     ),
-    // From this version on, Go downloads the toolchain that a `go.mod` asks for.
     Need(
-        "Go 1.21 or later",
+        "Go 1.27 or later",
         "go version",
         Advice("install it from https://go.dev"),
     ),
@@ -110,14 +115,12 @@ pub const FULL_NEEDS: &[Need] = &[
             "run `rustup target add wasm32-unknown-unknown wasm32-wasip2`",
         ),
     ),
+    Need(
+        "micromamba",
+        "has micromamba",
+        Advice("install it as https://mamba.readthedocs.io says"),
+    ),
 ];
-
-/// Installs the servers of the long tests.
-pub const MICROMAMBA: Need = Need(
-    "micromamba",
-    "has micromamba",
-    Advice("install it as https://mamba.readthedocs.io says"),
-);
 
 /// Tests outside the first set make their networks and small disks in user namespaces.
 pub const NAMESPACE_PROBE: &str = "unshare --map-root-user --net --mount mount -t tmpfs tmpfs /tmp";

@@ -24,6 +24,8 @@ function withoutGaps() {
   const options = { ...some(DATE), ...some(TIME) };
   options.second ??= options.fractionalSecondDigits && pick(...DIGITS);
   options.minute ??= (options.hour ?? options.fractionalSecondDigits) && options.second;
+  // ICU 78.2, from which the engine has its data, and 78.3 differ for a bare hour with a zone.
+  options.minute ??= options.timeZoneName && options.hour;
   options.year ??= options.era && pick(...DIGITS);
   options.month ??= options.year && options.day;
   options.day ??= options.weekday && options.month && pick(...DIGITS);

@@ -48,8 +48,9 @@ const API: &str = "python3 examples/rest-api/api.py";
 const REDIS: &str = "redis-server";
 
 /// Start of the commands that may download packages. A test of an example builds its functions.
-const BUILDS: [&str; 3] = [
+const BUILDS: [&str; 4] = [
     "python3 -m venv",
+    "python3.12 -m venv",
     "millstream function build",
     "millstream test --project examples/",
 ];
