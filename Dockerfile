@@ -3,7 +3,7 @@
 # Run:   see docs/operating/install.md
 
 # The release workflow replaces this stage with the content of its Debian packages.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 ARG TARGETARCH
 WORKDIR /source
 COPY . .

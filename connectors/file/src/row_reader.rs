@@ -406,7 +406,7 @@ fn splitter(rows: &Rows, head: &[u8]) -> Splitter {
 
 /// Returns whether the text starts with a UTF-16 byte order mark, or every second byte is NUL.
 fn is_utf16(head: &[u8]) -> bool {
-    let pairs = || head.chunks_exact(2);
+    let pairs = || head.as_chunks::<2>().0.iter();
     head.starts_with(&[0xff, 0xfe])
         || head.starts_with(&[0xfe, 0xff])
         || head.len() >= 4 && (pairs().all(|pair| pair[0] == 0) || pairs().all(|pair| pair[1] == 0))

@@ -61,7 +61,7 @@ impl Config {
             rotations: rotations.clone(),
             file: Value::Null,
             current: Rotation {
-                digest: format!("{digest:x}"),
+                digest: hex::encode(digest),
                 at_ms: 0,
                 changes: json!({}),
             },

@@ -70,7 +70,7 @@ pub fn unhex(text: &[u8]) -> Result<Vec<u8>, Unfit> {
     let digit = |byte: u8| char::from(byte).to_digit(16).ok_or(HEX);
     let digits = text.strip_prefix(b"\\x").ok_or(HEX)?;
     let mut bytes = Vec::with_capacity(digits.len() / 2);
-    for pair in digits.chunks_exact(2) {
+    for pair in digits.as_chunks::<2>().0 {
         bytes.push((digit(pair[0])? << 4 | digit(pair[1])?) as u8);
     }
     Ok(bytes)

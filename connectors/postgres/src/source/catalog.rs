@@ -207,13 +207,12 @@ impl Relation {
                 "table {table} has no replica identity, so its updates and deletes would fail in a publication"
             ))
             .with_sql(format!("ALTER TABLE {table} REPLICA IDENTITY FULL;"))
-        } else if let Some(table) = self.full.as_ref().filter(|_| !self.allows_full_identity) {
+        } else {
+            let table = self.full.as_ref().filter(|_| !self.allows_full_identity)?;
             Finding::error(format!(
                 "table {table} has generated columns and REPLICA IDENTITY FULL, so its updates and deletes would fail in a publication"
             ))
             .with_sql(format!("ALTER TABLE {table} REPLICA IDENTITY DEFAULT;"))
-        } else {
-            return None;
         })
     }
 }

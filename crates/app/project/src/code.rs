@@ -60,7 +60,7 @@ pub async fn component(
             cached_build(folder, sources)?
         }
     };
-    let hash = format!("{:x}", Sha256::digest(&content));
+    let hash = hex::encode(Sha256::digest(&content));
     known.extend(sources.into_iter().map(|sources| (sources, hash.clone())));
     Ok(Component {
         missing: (!is_uploaded(client, &hash).await?).then_some(content),
@@ -139,10 +139,7 @@ fn hash_sources(folder: &Path) -> Result<String, Error> {
                 .ancestors()
                 .find_map(|it| std::fs::read(it.join(lock)).ok())
         {
-            hash = format!(
-                "{:x}",
-                Sha256::digest([hash.into_bytes(), content].concat())
-            );
+            hash = hex::encode(Sha256::digest([hash.into_bytes(), content].concat()));
         }
     }
     Ok(hash)
@@ -206,7 +203,7 @@ fn hash_files(folder: &Path, is_selected: fn(&Path) -> bool) -> Result<String, E
             }
         }
     }
-    Ok(format!("{:x}", hasher.finalize()))
+    Ok(hex::encode(hasher.finalize()))
 }
 
 #[cfg(test)]

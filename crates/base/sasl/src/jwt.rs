@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, DecodingKey};
+use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::{Map, Value};
 use std::fmt;
 
@@ -55,9 +55,24 @@ pub struct KeySet(Vec<Key>);
 struct Key {
     id: Option<String>,
     /// The key decides the algorithms, never the token (RFC 8725, 3.1).
-    algorithms: Vec<Algorithm>,
-    public: DecodingKey,
+    algorithms: Vec<&'static str>,
+    public: Public,
 }
+
+#[derive(Clone)]
+enum Public {
+    Rsa(RsaPublicKeyComponents<Vec<u8>>),
+    Curve(UnparsedPublicKey<Vec<u8>>),
+}
+
+const RSA: [(&str, &RsaParameters); 6] = [
+    ("RS256", &signature::RSA_PKCS1_2048_8192_SHA256),
+    ("RS384", &signature::RSA_PKCS1_2048_8192_SHA384),
+    ("RS512", &signature::RSA_PKCS1_2048_8192_SHA512),
+    ("PS256", &signature::RSA_PSS_2048_8192_SHA256),
+    ("PS384", &signature::RSA_PSS_2048_8192_SHA384),
+    ("PS512", &signature::RSA_PSS_2048_8192_SHA512),
+];
 
 impl KeySet {
     /// Parses a JWKS. Symmetric keys, keys for encryption and unknown kinds are skipped.
@@ -90,10 +105,8 @@ impl KeySet {
         let header = object(header)?;
         let text = |name: &str| header.get(name).and_then(Value::as_str);
         // No extension is supported, so none can be critical (RFC 7515, 4.1.11).
-        let algorithm = text("alg")
-            .filter(|_| !header.contains_key("crit"))
-            .and_then(|name| name.parse().ok());
-        let algorithm: Algorithm = algorithm.ok_or(Error::Malformed)?;
+        let algorithm = text("alg").filter(|name| *name != "none" && !header.contains_key("crit"));
+        let algorithm = algorithm.ok_or(Error::Malformed)?;
         let has_id = |key: &Key| text("kid").is_none_or(|id| key.id.as_deref() == Some(id));
         let mut keys = self
             .0
@@ -101,10 +114,9 @@ impl KeySet {
             .filter(|key| has_id(key) && key.algorithms.contains(&algorithm))
             .peekable();
         keys.peek().ok_or(Error::UnknownKey)?;
-        let verify = |key: &Key| {
-            jsonwebtoken::crypto::verify(signature, message.as_bytes(), &key.public, algorithm)
-        };
-        if keys.any(|key| verify(key).unwrap_or(false)) {
+        let signature = URL_SAFE_NO_PAD.decode(signature);
+        let signature = signature.map_err(|_| Error::Signature)?;
+        if keys.any(|key| key.has_signed(algorithm, message.as_bytes(), &signature)) {
             object(claims)
         } else {
             Err(Error::Signature)
@@ -122,34 +134,42 @@ impl fmt::Debug for KeySet {
 
 impl Key {
     fn parse(key: &Value) -> Option<Self> {
-        use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
         let text = |name: &str| key[name].as_str();
+        let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?).ok();
+        // The uncompressed form of SEC 1.
+        let point = || Some([vec![4], bytes("x")?, bytes("y")?].concat());
+        let curve = |name, algorithm: &'static dyn signature::VerificationAlgorithm, public| {
+            let public = UnparsedPublicKey::new(algorithm, public);
+            (vec![name], Public::Curve(public))
+        };
         let (mut algorithms, public) = match (text("kty")?, text("crv")) {
             _ if text("use").is_some_and(|purpose| purpose != "sig") => return None,
-            ("RSA", _) => (
-                vec![RS256, RS384, RS512, PS256, PS384, PS512],
-                DecodingKey::from_rsa_components(text("n")?, text("e")?),
-            ),
-            ("EC", Some("P-256")) => (
-                vec![ES256],
-                DecodingKey::from_ec_components(text("x")?, text("y")?),
-            ),
-            ("EC", Some("P-384")) => (
-                vec![ES384],
-                DecodingKey::from_ec_components(text("x")?, text("y")?),
-            ),
-            ("OKP", Some("Ed25519")) => (vec![EdDSA], DecodingKey::from_ed_components(text("x")?)),
+            ("RSA", _) => {
+                let (n, e) = (bytes("n")?, bytes("e")?);
+                let public = Public::Rsa(RsaPublicKeyComponents { n, e });
+                (RSA.map(|(name, _)| name).to_vec(), public)
+            }
+            ("EC", Some("P-256")) => curve("ES256", &signature::ECDSA_P256_SHA256_FIXED, point()?),
+            ("EC", Some("P-384")) => curve("ES384", &signature::ECDSA_P384_SHA384_FIXED, point()?),
+            ("OKP", Some("Ed25519")) => curve("EdDSA", &signature::ED25519, bytes("x")?),
             _ => return None,
         };
-        if let Some(only) = text("alg") {
-            let only: Algorithm = only.parse().ok()?;
-            algorithms.retain(|algorithm| *algorithm == only);
-        }
-        Some(Self {
+        algorithms.retain(|name| text("alg").is_none_or(|only| only == *name));
+        (!algorithms.is_empty()).then(|| Self {
             id: text("kid").map(str::to_owned),
             algorithms,
-            public: public.ok()?,
+            public,
         })
+    }
+
+    /// `algorithm` is one of the key's.
+    fn has_signed(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
+        match &self.public {
+            Public::Curve(key) => key.verify(message, signature).is_ok(),
+            Public::Rsa(key) => RSA.iter().any(|(name, parameters)| {
+                *name == algorithm && key.verify(parameters, message, signature).is_ok()
+            }),
+        }
     }
 }
 

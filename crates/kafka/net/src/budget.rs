@@ -118,7 +118,7 @@ impl Budget {
     /// is accepted.
     fn take(&self, bytes: i64) -> bool {
         let taken = |left| (bytes <= left || left == self.max).then(|| left - bytes);
-        self.left.fetch_update(SeqCst, SeqCst, taken).is_ok()
+        self.left.try_update(SeqCst, SeqCst, taken).is_ok()
     }
 
     /// Takes `bytes`, or enters the queue for them.

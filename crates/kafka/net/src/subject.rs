@@ -111,13 +111,7 @@ fn text(tag: u8, content: &[u8]) -> Option<String> {
         // T61String, which Java decodes as Latin-1
         0x14 => Some(content.iter().copied().map(char::from).collect()),
         // BMPString
-        0x1e => {
-            let units: Vec<u16> = content
-                .chunks_exact(2)
-                .map(|two| u16::from_be_bytes([two[0], two[1]]))
-                .collect();
-            String::from_utf16(&units).ok()
-        }
+        0x1e => String::from_utf16be(content).ok(),
         _ => None,
     }
 }

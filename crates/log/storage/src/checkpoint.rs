@@ -195,7 +195,9 @@ impl Checkpoint {
                 (SEGMENTS, _) => checkpoint.segments = offsets,
                 (SIZES, numbers) => {
                     checkpoint.sizes = numbers
-                        .chunks_exact(2)
+                        .as_chunks::<2>()
+                        .0
+                        .iter()
                         .map(|pair| (pair[0], pair[1].0.unsigned_abs()))
                         .collect();
                 }
@@ -227,7 +229,7 @@ impl Checkpoint {
 /// Decodes the counts. Implausible ones are dropped, because they can be derived from the log.
 fn spans(numbers: &[Offset]) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
-    for span in numbers.chunks_exact(4) {
+    for span in numbers.as_chunks::<4>().0 {
         let offsets = span[0]..span[1];
         let follows = spans.last().is_none_or(|last| last.offsets.end <= span[0]);
         if follows && !offsets.is_empty() && span[2].0 <= offsets.end - offsets.start {

@@ -253,7 +253,7 @@ fn writer() {
         return;
     };
     let mut copy = LocalCopy::open(Path::new(&folder), LIMITS).unwrap();
-    for group in group_of(&copy) + 1.. {
+    for group in group_of(&copy) + 1..u64::MAX {
         apply(&mut copy, group);
         println!("\nat {group}");
     }

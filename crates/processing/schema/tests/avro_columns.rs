@@ -44,7 +44,7 @@ fn value(i: i32, text: &str, next: Option<Avro>) -> Avro {
         ("us".into(), Avro::TimestampMicros(1_357_016_400_000_001)),
         (
             "cost".into(),
-            Avro::Decimal(apache_avro::Decimal::from((-1234i32).to_be_bytes())),
+            Avro::Decimal(apache_avro::Decimal::new((-1234i32).to_be_bytes()).unwrap()),
         ),
         (
             "maybe".into(),

@@ -57,7 +57,7 @@ pub(crate) fn lease(memory: &Memory, hash: ComponentHash) -> Lease {
 pub(crate) fn compilation_bytes(component: &[u8]) -> usize {
     let payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
     let code_bytes = payloads.map(|payload| match payload {
-        Payload::CodeSectionEntry(body) => body.range().len(),
+        Payload::CodeSectionEntry(body) => body.as_bytes().len(),
         _ => 0,
     });
     COMPILATION_BYTES_MIN

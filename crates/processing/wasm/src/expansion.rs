@@ -59,7 +59,11 @@ fn expanded_bytes(component: &[u8]) -> Result<usize, BinaryReaderError> {
 
 impl Scope {
     fn read(&mut self, section: Payload<'_>, outer: &[Self]) -> Result<(), BinaryReaderError> {
-        self.add(section.as_section().map_or(0, |(_, range)| range.len()));
+        self.add(
+            section
+                .as_section()
+                .map_or(0, |(_, range)| (range.end - range.start) as usize),
+        );
         match section {
             Payload::InstanceSection(instances) => {
                 for instance in instances {

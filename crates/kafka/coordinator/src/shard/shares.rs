@@ -113,6 +113,7 @@ impl Shard for StateShard {
         }
     }
 
+    #[expect(unreachable_code, reason = "the type of `transactional` has no value")]
     async fn append_transactional(
         _: &dyn CoordinatorLog,
         _: &Write,

@@ -129,6 +129,7 @@ impl Shard for Transactions {
         }
     }
 
+    #[expect(unreachable_code, reason = "the type of `transactional` has no value")]
     async fn append_transactional(
         _: &dyn CoordinatorLog,
         _: &Write,

@@ -26,7 +26,7 @@ impl Fuse {
         }
         let before = self
             .left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
                 Some((left - 1).max(0))
             })
             .unwrap();

@@ -177,7 +177,7 @@ impl ObjectStore for Faulty {
             && self
                 .faults
                 .damaged_reads
-                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+                .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
                     left.checked_sub(1)
                 })
                 .is_ok();

@@ -84,7 +84,7 @@ impl Accumulator {
                 let changed = self.store_values(&values, &contributions, grouped, store)?;
                 for group in changed {
                     let first = store.items(grouped.slot(self.table, group))?.first_item()?;
-                    cells[group] = Blob::from_slice(&first.unwrap_or_default());
+                    cells[group] = Blob::from(&*first.unwrap_or_default());
                 }
             }
         }
@@ -220,7 +220,7 @@ fn add_counts(contributions: &[Contribution], cells: &mut [Blob]) {
     cells
         .iter_mut()
         .zip(counts)
-        .for_each(|(cell, count)| *cell = Blob::from_slice(&count.to_le_bytes()));
+        .for_each(|(cell, count)| *cell = Blob::from(&count.to_le_bytes()));
 }
 
 fn keep_first(rows: &EncodedRows, contributions: &[Contribution], cells: &mut [Blob]) {
@@ -229,7 +229,7 @@ fn keep_first(rows: &EncodedRows, contributions: &[Contribution], cells: &mut [B
         let cell = &mut cells[contribution.group];
         if cell.is_empty() || row < cell.as_slice() {
             cell.clear();
-            cell.extend_from_slice(row);
+            cell.extend(row);
         }
     }
 }
@@ -267,8 +267,8 @@ fn add_exact(values: &ArrayRef, contributions: &[Contribution], cells: &mut [Blo
         *count += contribution.weight;
     }
     for (cell, (count, sum)) in cells.iter_mut().zip(sums) {
-        *cell = Blob::from_slice(&count.to_le_bytes());
-        cell.extend_from_slice(&sum.to_le_bytes());
+        *cell = Blob::from(&count.to_le_bytes());
+        cell.extend(sum.to_le_bytes());
     }
     Ok(())
 }

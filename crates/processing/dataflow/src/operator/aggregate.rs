@@ -36,13 +36,13 @@ impl Aggregate {
         for (group, count) in counts.iter_mut().enumerate() {
             let old = step.store.get(grouped.slot(self.table, group), &[])?;
             let emitted = old.as_deref().filter(|_| !self.grouping.is_final);
-            olds.push(emitted.map(|value| Blob::from_slice(after_number(value))));
+            olds.push(emitted.map(|value| Blob::from(after_number(value))));
             let value = old.as_deref().unwrap_or_default();
             *count += number(value);
             let mut rest = after_number(value);
             cells
                 .iter_mut()
-                .for_each(|cells| cells.push(Blob::from_slice(next_cell(&mut rest))));
+                .for_each(|cells| cells.push(Blob::from(next_cell(&mut rest))));
         }
         for (accumulator, cells) in self.accumulators.iter().zip(&mut cells) {
             accumulator.update(input, &grouped, cells, step.store)?;
@@ -126,7 +126,7 @@ impl<'a> Change<'a> {
     fn new(key: &'a [u8], cells: &[u8], weight: i64) -> Self {
         Self {
             key,
-            cells: Blob::from_slice(cells),
+            cells: Blob::from(cells),
             weight,
         }
     }

@@ -66,7 +66,7 @@ impl BatchAggregate {
             .iter()
             .map(ScalarValue::to_array)
             .collect::<Result<Vec<_>>>()?;
-        Ok(Blob::from_slice(self.cells.encode(&columns)?.get(0)))
+        Ok(Blob::from(self.cells.encode(&columns)?.get(0)))
     }
 
     pub(super) fn results(&self, cells: &[&[u8]]) -> Result<ArrayRef> {

@@ -15,7 +15,7 @@ pub struct FloatSum {
     /// Number of negative infinities.
     negative_infinities: i64,
     /// Parts in ascending magnitude.
-    parts: SmallVec<[f64; 4]>,
+    parts: SmallVec<f64, 4>,
 }
 
 impl FloatSum {
@@ -36,7 +36,7 @@ impl FloatSum {
 
     pub fn write(&self) -> Blob {
         let mut cell = Blob::with_capacity(8 * (3 + self.parts.len()));
-        cell.extend_from_slice(
+        cell.extend(
             [
                 self.count,
                 self.positive_infinities,
@@ -47,7 +47,7 @@ impl FloatSum {
         );
         self.parts
             .iter()
-            .for_each(|part| cell.extend_from_slice(&part.to_le_bytes()));
+            .for_each(|part| cell.extend(part.to_le_bytes()));
         cell
     }
 
@@ -113,7 +113,7 @@ impl FloatSum {
     }
 
     fn grow(&mut self, mut carry: f64) -> Option<()> {
-        self.parts.retain(|part| {
+        self.parts.retain_mut(|part| {
             let sum = carry + *part;
             let absorbed = sum - carry;
             *part = (carry - (sum - absorbed)) + (*part - absorbed);

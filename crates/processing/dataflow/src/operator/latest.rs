@@ -67,11 +67,11 @@ impl Latest {
             let old = newest(&stored);
             let new = newest(&value);
             if old != new {
-                retracted.extend(old.map(Blob::from_slice));
+                retracted.extend(old.map(Blob::from));
                 if new == row {
                     inserted.extend(new.map(|_| at));
                 } else {
-                    uncovered.extend(new.map(Blob::from_slice));
+                    uncovered.extend(new.map(Blob::from));
                 }
             }
             step.store.set(slot, &[], Some(&value));
@@ -126,7 +126,7 @@ impl Latest {
             if time_of(&item) >= time_ms {
                 break;
             }
-            due.push(Blob::from_slice(&item));
+            due.push(Blob::from(&*item));
         }
         for item in due {
             let slot = Slot::permanent(self.table, after_number(&item));

@@ -281,7 +281,7 @@ impl Over {
             {
                 break;
             }
-            last = Blob::from_slice(&item);
+            last = Blob::from(&*item);
         }
         Ok(last)
     }
@@ -310,7 +310,7 @@ impl Over {
                 usize::MAX
             };
             let limit = match reach {
-                Reach::Peers => Some(Blob::from_slice(sorted::key(from))),
+                Reach::Peers => Some(Blob::from(sorted::key(from))),
                 // A key that overflows is no limit.
                 Reach::Distance(distance) => {
                     self.shifted(sorted::key(from), distance, direction).ok()
@@ -331,7 +331,7 @@ impl Over {
                 }
             }
         }
-        Ok(Blob::from_slice(&farthest))
+        Ok(Blob::from(&*farthest))
     }
 
     /// Moves a sort key by twice the distance, because months and local days differ in length.
@@ -342,7 +342,7 @@ impl Over {
         } else {
             value.sub_checked(distance)?.sub_checked(distance)?
         };
-        Ok(Blob::from_slice(
+        Ok(Blob::from(
             self.sort_keys.encode_keys(&[value.to_array()?])?.get(0),
         ))
     }
@@ -372,8 +372,8 @@ impl Over {
 impl Change {
     fn new(item: &[u8], cells: &[u8], weight: i64) -> Self {
         Self {
-            item: Blob::from_slice(item),
-            cells: Blob::from_slice(cells),
+            item: Blob::from(item),
+            cells: Blob::from(cells),
             weight,
         }
     }

@@ -229,7 +229,7 @@ impl<'a> Probe<'a> {
                 let partner = Partner {
                     expiry,
                     key: keyed.keys.get(row),
-                    row: Blob::from_slice(stored),
+                    row: Blob::from(&stored[..]),
                 };
                 let counts = self.partners.entry(partner).or_insert_with(|| {
                     self.bytes += size_of::<(Partner<'_>, PartnerCounts)>() + stored.len();

@@ -60,8 +60,8 @@ impl Session {
                 members.extend(self.members(step.store, slot, span, -1)?);
             }
             for row in &arriving {
-                let mut item = Blob::from_slice(&sortable(times.value(*row)));
-                item.extend_from_slice(rows.get(*row));
+                let mut item = Blob::from(&sortable(times.value(*row)));
+                item.extend(rows.get(*row));
                 step.store.add(slot, &item, input.weights[*row])?;
             }
             if let Some(span) = span {
@@ -182,7 +182,7 @@ impl Session {
             let end = session[session.len() - 1].0.saturating_add(self.gap);
             for (_, item, copies) in session {
                 members.push(Member {
-                    item: Blob::from_slice(item),
+                    item: Blob::from(&item[..]),
                     start,
                     end,
                     weight: sign * number(copies),

@@ -6,9 +6,9 @@ use crate::store::Blob;
 /// holds for the rows of one codec.
 pub(super) fn item(key: &[u8], rest: &[u8]) -> Blob {
     let mut item = Blob::with_capacity(key.len() + rest.len() + size_of::<u32>());
-    item.extend_from_slice(key);
-    item.extend_from_slice(rest);
-    item.extend_from_slice(&(key.len() as u32).to_be_bytes());
+    item.extend(key);
+    item.extend(rest);
+    item.extend((key.len() as u32).to_be_bytes());
     item
 }
 

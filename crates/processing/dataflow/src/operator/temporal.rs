@@ -207,7 +207,7 @@ impl Temporal {
 impl Index {
     fn key(&self, threshold: &ArrayRef) -> Result<Blob> {
         let keys = self.codec.encode_keys(std::slice::from_ref(threshold))?;
-        Ok(Blob::from_slice(keys.get(0)))
+        Ok(Blob::from(keys.get(0)))
     }
 
     const fn slot(&self) -> Slot<'static> {

@@ -61,7 +61,7 @@ impl TopN {
             {
                 let item = match &ties {
                     Some(keys) => sorted::item(keys.get(row), rows.get(row)),
-                    None => Blob::from_slice(rows.get(row)),
+                    None => Blob::from(rows.get(row)),
                 };
                 step.store.add(slot, &item, input.weights[row])?;
                 added.push(item);
@@ -112,7 +112,7 @@ impl TopN {
                 if rank as usize > limit {
                     return Ok(first);
                 }
-                first.push((Blob::from_slice(&row), rank as u64));
+                first.push((Blob::from(&*row), rank as u64));
             }
             if self.ties.is_none() && first.len() == limit {
                 break;

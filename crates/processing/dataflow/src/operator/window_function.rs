@@ -87,7 +87,7 @@ impl WindowFunction {
                 Ok(slice
                     .affected
                     .clone()
-                    .map(|row| Blob::from_slice(results.get(row)))
+                    .map(|row| Blob::from(results.get(row)))
                     .collect())
             }
             Self::Ranking(ranking) => {
@@ -100,7 +100,7 @@ impl WindowFunction {
                     .map(|(row, position)| {
                         let is_peer = row > 0 && are_peers(slice.items[row - 1], slice.items[row]);
                         rank = ranking.next(rank, position, is_peer);
-                        Blob::from_slice([rank, position].map(i64::to_le_bytes).as_flattened())
+                        Blob::from([rank, position].map(i64::to_le_bytes).as_flattened())
                     });
                 Ok(cells.collect())
             }

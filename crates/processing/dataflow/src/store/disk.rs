@@ -129,7 +129,7 @@ impl Disk {
 
     pub(super) fn flush(&mut self, address: &[u8], value: Option<&[u8]>) {
         self.flushed
-            .push((Blob::from_slice(address), value.map(Blob::from_slice)));
+            .push((Blob::from(address), value.map(Blob::from)));
     }
 
     pub(super) fn commit(&mut self) {
@@ -221,5 +221,5 @@ pub fn unavailable(error: local_copy::Error) -> Error {
 }
 
 fn shortened(item: &[u8]) -> Blob {
-    Blob::from_slice(&item[..item.len().min(FLOOR_BYTES_MAX)])
+    Blob::from(&item[..item.len().min(FLOOR_BYTES_MAX)])
 }

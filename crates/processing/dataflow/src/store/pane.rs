@@ -11,7 +11,7 @@ use std::ops::Bound::Unbounded;
 use std::ops::RangeBounds;
 
 /// Bytes that need no allocation when they are short.
-pub type Blob = SmallVec<[u8; 24]>;
+pub type Blob = SmallVec<u8, 24>;
 
 /// Memory of a leaf of a B-tree.
 const LEAF_BYTES: usize = 208;
@@ -173,7 +173,7 @@ impl Bucket {
             }
             Self::One(only) => {
                 let mut tree = Tree {
-                    key: Blob::from_slice(key),
+                    key: Blob::from(key),
                     entries: BTreeSet::new(),
                     entry_bytes: 0,
                 };

@@ -69,7 +69,7 @@ impl StandIn<'_> {
     }
 
     fn with_header(&self, content: &[u8], fields: &[Arc<NestedField>]) -> Option<Vec<u8>> {
-        let map = apache_avro::Schema::parse(&json!({"type": "map", "values": "bytes"})).ok()?;
+        let map = apache_avro::Schema::parse(json!({"type": "map", "values": "bytes"})).ok()?;
         let (magic, mut rest) = content.split_at_checked(MAGIC_BYTES)?;
         let reader = GenericDatumReader::builder(&map).build().ok()?;
         let Avro::Map(mut header) = reader.read_value(&mut rest).ok()? else {

@@ -125,7 +125,7 @@ pub(crate) struct RecordField {
 fn text_type(schema: &Schema) -> Option<ColumnType> {
     match schema {
         Schema::Uuid(_) => Some(ColumnType::Uuid),
-        Schema::Decimal(it) if it.precision > DECIMAL_DIGITS_MAX => Some(ColumnType::Numeric),
+        Schema::Decimal(it) if it.precision.get() > DECIMAL_DIGITS_MAX => Some(ColumnType::Numeric),
         Schema::Union(union) => union.variants().iter().find_map(text_type),
         Schema::Array(array) => Some(ColumnType::Array(Box::new(text_type(&array.items)?))),
         _ => None,
@@ -272,7 +272,7 @@ impl Builder {
             Schema::Duration(schema) => Node::Fixed(schema.size, Logical::None),
             Schema::Uuid(UuidSchema::Fixed(schema)) => Node::Fixed(schema.size, Logical::Uuid),
             Schema::Decimal(decimal) => {
-                let logical = Logical::Decimal(decimal.precision, decimal.scale);
+                let logical = Logical::Decimal(decimal.precision.get(), decimal.scale);
                 match &decimal.inner {
                     InnerDecimalSchema::Bytes => Node::Bytes(logical),
                     InnerDecimalSchema::Fixed(schema) => {

@@ -51,7 +51,7 @@ impl<T: Copy> MeteredNode<T> {
 impl Json for Metered {
     type Node<'a> = MeteredNode<&'a Value>;
     type PreparedKey = String;
-    type StringBuffer = Value;
+    type StringBuffer = ();
 
     const KEYS_PER_LOOKUP: usize = SerdeJson::KEYS_PER_LOOKUP;
 
@@ -60,7 +60,7 @@ impl Json for Metered {
     }
 
     fn with_string_node<T>(
-        buffer: &mut Value,
+        buffer: &mut (),
         string: &str,
         f: impl FnOnce(MeteredNode<&Value>) -> T,
     ) -> T {

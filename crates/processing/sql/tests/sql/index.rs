@@ -253,7 +253,7 @@ fn push_random(records: &mut Columns, random: &mut Rng) {
         _ => Some(json!({"id": id, "n": random.below(3)})),
     };
     let value = value.map(|value| value.to_string().into_bytes());
-    let key = Some(key.as_bytes()).filter(|_| random.below(20) > 0);
+    let key = (random.below(20) > 0).then_some(key.as_bytes());
     records.push(
         random.below(4) as i64,
         key,

@@ -11,13 +11,12 @@ const SHIFT: u32 = 24;
 /// MurmurHash2 (32 bits, by Austin Appleby) with the seed of Kafka's clients.
 pub(crate) fn murmur2(key: &[u8]) -> u32 {
     let mut hash = SEED ^ u32::try_from(key.len()).unwrap_or(u32::MAX);
-    let mut words = key.chunks_exact(4);
-    for word in &mut words {
-        let mut bits = u32::from_le_bytes([word[0], word[1], word[2], word[3]]).wrapping_mul(MIX);
+    let (words, tail) = key.as_chunks();
+    for word in words {
+        let mut bits = u32::from_le_bytes(*word).wrapping_mul(MIX);
         bits ^= bits >> SHIFT;
         hash = hash.wrapping_mul(MIX) ^ bits.wrapping_mul(MIX);
     }
-    let tail = words.remainder();
     if !tail.is_empty() {
         let bits = tail
             .iter()

@@ -161,7 +161,7 @@ pub struct TestKind {
 
 fn take_one(count: &AtomicU32) -> bool {
     count
-        .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| {
+        .try_update(Ordering::SeqCst, Ordering::SeqCst, |count| {
             count.checked_sub(1)
         })
         .is_ok()

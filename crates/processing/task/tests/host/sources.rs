@@ -82,7 +82,7 @@ impl SourceReader for Counting {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         if self
             .polls_to_fail
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| {
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |count| {
                 count.checked_sub(1)
             })
             .is_ok()

@@ -159,17 +159,21 @@ impl Packer {
 
     fn u32s(&mut self, content: &[u32]) {
         self.section(content.len() * 4, |to| {
-            to.chunks_exact_mut(4)
+            to.as_chunks_mut()
+                .0
+                .iter_mut()
                 .zip(content)
-                .for_each(|(to, word)| to.copy_from_slice(&word.to_le_bytes()));
+                .for_each(|(to, word)| *to = word.to_le_bytes());
         });
     }
 
     fn i64s(&mut self, content: &[i64]) {
         self.section(content.len() * 8, |to| {
-            to.chunks_exact_mut(8)
+            to.as_chunks_mut()
+                .0
+                .iter_mut()
                 .zip(content)
-                .for_each(|(to, long)| to.copy_from_slice(&long.to_le_bytes()));
+                .for_each(|(to, long)| *to = long.to_le_bytes());
         });
     }
 

@@ -469,8 +469,8 @@ impl<'a> Sections<'a> {
 /// Checks that end positions never decrease and that the last one equals the size of the data.
 fn check_ends(ends: &[u8], data: usize, section: usize) -> Result<(), Malformed> {
     let mut last = 0;
-    for end in ends.chunks_exact(4) {
-        let end = u32::from_le_bytes([end[0], end[1], end[2], end[3]]);
+    for end in ends.as_chunks().0 {
+        let end = u32::from_le_bytes(*end);
         if end < last {
             return Err(Malformed::Ends { section, data });
         }

@@ -84,7 +84,7 @@ impl Over {
         };
         let last_row = |changes: &[Change]| {
             let row = changes.iter().rfind(|change| !is_version(change))?;
-            Some(Blob::from_slice(sorted::key(&row.item)))
+            Some(Blob::from(sorted::key(&row.item)))
         };
         if let Some(at) = deleted.iter().rposition(is_version) {
             let earlier = last_row(&deleted[..at]).map_or_else(|| read(store, summary, ROW), Ok)?;
@@ -110,5 +110,5 @@ impl Over {
 /// Returns an item of a summary. A missing one is empty, which is below every sort key.
 fn read(store: &Store, summary: Slot<'_>, item: &[u8]) -> Result<Blob> {
     let value = store.get(summary, item)?;
-    Ok(Blob::from_slice(&value.unwrap_or_default()))
+    Ok(Blob::from(&*value.unwrap_or_default()))
 }
