@@ -17,5 +17,7 @@ pub const LEVEL_OF_0_4: i16 = 2;
 pub const LEVEL_OF_LAYOUTS: i16 = 3;
 /// From this level on, all nodes sync by default, and a transaction waits for its records once.
 pub const LEVEL_OF_SYNCS: i16 = 4;
+/// From this level on, nothing expires or opens unless someone asks for it.
+pub const LEVEL_OF_SAFE_DEFAULTS: i16 = 5;
 /// Highest level that this version supports, and the level of a new cluster.
-pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_SYNCS;
+pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_SAFE_DEFAULTS;
