@@ -84,6 +84,7 @@ fn a_node_that_is_ahead_of_the_majority_deletes_nothing_by_age() {
         &[
             FREQUENT_RETENTION,
             "offsets.retention.check.interval.ms=200",
+            "offsets.retention.minutes=10080",
             "offsets.topic.num.partitions=3",
         ],
     );

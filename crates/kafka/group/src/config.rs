@@ -17,8 +17,10 @@ pub struct Config {
     pub members_max: usize,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_bytes_max: usize,
-    /// `offsets.retention.minutes`, in milliseconds.
-    pub offsets_retention_ms: i64,
+    /// `offsets.retention.minutes`, in milliseconds. With `None`, offsets do not expire by age.
+    pub offsets_retention_ms: Option<i64>,
+    /// `offsets.retention.max.empty.groups`, for the whole cluster.
+    pub empty_groups_max: usize,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_retention_check_interval_ms: u64,
     /// Settings of the consumer protocol.
@@ -236,7 +238,8 @@ impl Default for Config {
             session_timeout_ms_max: 1_800_000,
             members_max: i32::MAX as usize,
             offset_metadata_bytes_max: 4_096,
-            offsets_retention_ms: 10_080 * 60_000,
+            offsets_retention_ms: None,
+            empty_groups_max: 10_000,
             offsets_retention_check_interval_ms: 600_000,
             consumer: ConsumerConfig::default(),
             share: ShareConfig::default(),

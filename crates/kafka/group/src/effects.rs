@@ -103,6 +103,8 @@ pub struct Effects {
     pub resolve: Vec<Resolve>,
     /// Requests to the share coordinator.
     pub shares: Vec<PersisterRequest>,
+    /// Groups that are being deleted because of the limit on empty groups, for the node's log.
+    pub evicted: Vec<String>,
 }
 
 impl Effects {
@@ -120,6 +122,7 @@ impl Effects {
         self.rebalances_completed += later.rebalances_completed;
         self.resolve.extend(later.resolve);
         self.shares.extend(later.shares);
+        self.evicted.extend(later.evicted);
     }
 
     /// Returns whether there is nothing to do.

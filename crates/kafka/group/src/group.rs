@@ -20,7 +20,7 @@ use crate::request::{
 use crate::state::ClassicState;
 use crate::timers::Timer;
 use crate::{GroupState, JoinRefused};
-use millstream_types::{ProducerId, Waiter};
+use millstream_types::{ProducerId, TimestampMs, Waiter};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -103,6 +103,8 @@ pub(crate) struct Group {
     pub(crate) id: Arc<str>,
     pub(crate) membership: Membership,
     pub(crate) offsets: Offsets,
+    /// Time of the last check for expiry that found members. It is not stored.
+    pub(crate) had_members_at: Option<TimestampMs>,
     /// The classic group before a conversion, until the conversion is written.
     before: Option<Box<Classic>>,
     parked: VecDeque<MembershipEvent>,
@@ -117,6 +119,7 @@ impl Group {
             id,
             membership: Membership::Classic(Box::new(classic)),
             offsets,
+            had_members_at: None,
             before,
             parked,
         }

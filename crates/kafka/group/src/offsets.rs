@@ -245,6 +245,18 @@ impl Offsets {
         expired
     }
 
+    /// Time of the newest commit. Returns `None` without offsets, and while one can still change.
+    pub(crate) fn last_commit(&self) -> Option<TimestampMs> {
+        let mut last = None;
+        for slot in self.0.values().flat_map(BTreeMap::values) {
+            if slot.pending > 0 || !slot.open.is_empty() {
+                return None;
+            }
+            last = last.max(slot.committed.as_ref().map(|one| one.committed_at));
+        }
+        last
+    }
+
     /// Number of offsets, stored or being written.
     pub(crate) fn len(&self) -> usize {
         self.0.values().map(BTreeMap::len).sum()
@@ -262,16 +274,16 @@ pub(crate) fn tombstone(group: &str, topic: &str, partition: i32) -> Change {
 }
 
 /// Returns whether `committed` has expired: at its own expiry time if it has one, otherwise
-/// `retention_ms` after `base`.
+/// `retention_ms` after `base`, or never.
 pub(crate) fn is_expired(
     committed: &Committed,
     base: TimestampMs,
-    retention_ms: i64,
+    retention_ms: Option<i64>,
     now: TimestampMs,
 ) -> bool {
     match committed.expires_at {
         Some(at) => now >= at,
-        None => now.0.saturating_sub(base.0) >= retention_ms,
+        None => retention_ms.is_some_and(|ms| now.0.saturating_sub(base.0) >= ms),
     }
 }
 

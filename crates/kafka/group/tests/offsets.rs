@@ -2,17 +2,18 @@
 
 use crate::harness::{GROUP, Harness, commit_request, join_request};
 use millstream_group::{
-    ByTopic, CommitRequest, Config, Error, FetchRequest, GroupState, JoinRequest, ListFilter,
-    OffsetDeleteRequest, Reply, Waiter, WriteError,
+    ByTopic, CommitRequest, Config, ConsumerHeartbeatRequest, Error, FetchRequest, GroupState,
+    JoinRequest, ListFilter, OffsetDeleteRequest, Partitions, Reply, Waiter, WriteError,
 };
 
 const MINUTE: u64 = 60_000;
 /// Allows for the retention check, which runs every ten minutes.
 const CHECK: u64 = 10 * MINUTE;
+const DAY: u64 = 24 * 60 * MINUTE;
 
 fn harness() -> Harness {
     Harness::new(Config {
-        offsets_retention_ms: 60 * MINUTE as i64,
+        offsets_retention_ms: Some(60 * MINUTE as i64),
         ..Config::default()
     })
 }
@@ -237,6 +238,89 @@ fn all_offsets_are_fetched_when_no_topic_is_named() {
         })
         .unwrap();
     assert!(unknown.is_empty());
+}
+
+#[test]
+fn by_default_a_paused_group_keeps_its_offsets() {
+    type Pause = fn(&mut Harness);
+    let pauses: [(&str, Pause); 3] = [
+        ("without members", |harness| {
+            harness.commit(commit_request("t", 1));
+        }),
+        ("classic protocol", |harness| {
+            let (ids, generation) = harness.stable(1);
+            harness.commit(member_commit(&ids[0], generation, 1));
+        }),
+        ("consumer protocol", |harness| {
+            let epoch = join_consumer(harness, 0);
+            harness.commit(member_commit("a", epoch, 1));
+        }),
+    ];
+    for (name, pause) in pauses {
+        let mut harness = Harness::new(Config::default());
+        harness.test_cluster.create_topic("t", 1);
+        pause(&mut harness);
+        harness.advance(30 * DAY);
+        harness.reload();
+        harness.advance(30 * DAY);
+        assert_eq!(harness.fetched("t"), 1, "{name}");
+    }
+}
+
+/// Sends a heartbeat of the member "a" of the consumer protocol. Returns its epoch.
+fn join_consumer(harness: &mut Harness, epoch: i32) -> i32 {
+    let request = ConsumerHeartbeatRequest {
+        group: GROUP.into(),
+        member: "a".into(),
+        epoch,
+        rebalance_timeout_ms: Some(60_000),
+        topics: Some(["t".to_owned()].into_iter().collect()),
+        owned: (epoch == 0).then(Partitions::new),
+        client_generates_id: true,
+        ..ConsumerHeartbeatRequest::default()
+    };
+    harness.consumer_heartbeat(request).unwrap().epoch
+}
+
+#[test]
+fn above_the_limit_the_groups_that_were_empty_longest_expire() {
+    let mut harness = Harness::new(Config {
+        empty_groups_max: 4,
+        ..Config::default()
+    });
+    // Each of two shards keeps two groups.
+    harness.test_cluster.create_topic("__consumer_offsets", 2);
+    harness.test_cluster.create_topic("t", 1);
+    let commit = |harness: &mut Harness, group: &str| {
+        let waiter = harness.commit(CommitRequest {
+            group: group.into(),
+            ..commit_request("t", 1)
+        });
+        assert!(is_done(harness, waiter), "{group} is refused");
+        harness.advance(MINUTE);
+    };
+    let listed = |harness: &Harness| {
+        let groups = harness.shard.list(&ListFilter::default());
+        Vec::from_iter(groups.into_iter().map(|one| one.group))
+    };
+    let deployment = "millstream-stream-s";
+    for group in [deployment, GROUP, "z", "y", "x"] {
+        commit(&mut harness, group);
+    }
+    // A member counts as a use of its group, even without a commit.
+    let mut epoch = 0;
+    for _ in 0..2 * CHECK / 30_000 {
+        epoch = join_consumer(&mut harness, epoch);
+        harness.advance(30_000);
+    }
+    harness.advance(6 * DAY);
+    assert_eq!(listed(&harness).len(), 5, "none was empty for a week");
+    harness.advance(2 * DAY);
+    assert_eq!(listed(&harness), [GROUP, deployment, "x"]);
+    commit(&mut harness, "new");
+    harness.advance(CHECK);
+    harness.reload();
+    assert_eq!(listed(&harness), [GROUP, deployment, "new"]);
 }
 
 #[test]

@@ -67,6 +67,8 @@ impl Year {
             FREQUENT_RETENTION,
             "log.cleaner.backoff.ms=200",
             "offsets.retention.check.interval.ms=1000",
+            // Deployments keep their offsets even then.
+            "offsets.retention.minutes=10080",
             &url,
         ]);
         let year = Self {

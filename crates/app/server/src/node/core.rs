@@ -227,7 +227,7 @@ impl Core {
         let rules = settings
             .listeners
             .iter()
-            .filter_map(|one| Some((one.name.clone(), one.sasl.clone()?)));
+            .filter_map(|one| Some((one.name.clone(), one.offered_sasl.clone()?)));
         let sasl = millstream_broker::Sasl {
             listeners: rules.collect(),
         };
@@ -421,6 +421,11 @@ async fn start_quorum(
     config.unfence = Unfence::OnRequest;
     config.boot_id.clone_from(&machine.boot_id);
     config.static_configs.clone_from(&settings.broker);
+    if settings.backup.has_store {
+        // Only its presence counts.
+        let name = millstream_metadata::cold_retention::TIER_URL.to_owned();
+        config.static_configs.insert(name, String::new());
+    }
     config.cluster_id = Some(links.cluster_id);
     config.directory = links.directory;
     config.form = links.directory.is_none();
@@ -581,7 +586,8 @@ fn coordinator_config(settings: &Settings) -> Result<CoordinatorConfig, Error> {
         offset_metadata_bytes_max: settings.broker_number("offset.metadata.max.bytes")?,
         offsets_retention_check_interval_ms: settings
             .broker_number("offsets.retention.check.interval.ms")?,
-        offsets_retention_ms: minutes.saturating_mul(60_000),
+        offsets_retention_ms: (minutes > 0).then_some(minutes.saturating_mul(60_000)),
+        empty_groups_max: settings.broker_number("offsets.retention.max.empty.groups")?,
         consumer: consumer_config(settings)?,
         share: share_config(settings)?,
     };

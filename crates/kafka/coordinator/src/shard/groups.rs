@@ -133,7 +133,11 @@ impl Shard for Groups {
             rebalances_completed,
             resolve,
             shares,
+            evicted,
         } = effects;
+        for group in evicted {
+            tracing::warn!(%group, "deleting the group that was empty longest, with its offsets; raise offsets.retention.max.empty.groups to keep more");
+        }
         let mut jobs: Vec<Job> = resolve.into_iter().map(Job::Resolve).collect();
         jobs.extend(shares.into_iter().map(Job::Shares));
         if rebalances_completed > 0 {
