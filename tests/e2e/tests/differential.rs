@@ -28,6 +28,9 @@ fn start(users: &[(&str, &str)], settings: &[&str]) -> (Node, Kafka) {
         &format!("sasl.users={}", entries.join(",")),
         // Kafka has no audit topic.
         "audit.log.enable=false",
+        // Kafka's share groups deliver a released record at once, and write no dead letters.
+        "group.share.retry.backoff.ms=0",
+        "group.share.dead.letters.enable=false",
     ];
     let kafka = Kafka::start_with_sasl(users, settings);
     (

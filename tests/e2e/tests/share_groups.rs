@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const TOPIC: &str = "orders";
-const DEAD_LETTER_TOPIC: &str = "dlq.orders";
+const DEAD_LETTER_TOPIC: &str = "dlq.orders.share-groups";
 const GROUP: &str = "workers";
 const TIMEOUT: Duration = Duration::from_secs(60);
 const GROUPS_TOOL: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
@@ -98,12 +98,9 @@ fn acknowledged_share_records_are_never_redelivered() {
         &node,
         &["reject", "release-once", "release-always", "plain"],
     );
-    let letters = format!("errors.deadletterqueue.topic.name={DEAD_LETTER_TOPIC}");
     let options = [
         "share.auto.offset.reset=earliest",
         "share.delivery.count.limit=3",
-        &letters,
-        "errors.deadletterqueue.copy.record.enable=true",
     ];
     let first = member(&node, "holding", &options);
     wait_for_deliveries(
@@ -139,8 +136,9 @@ fn acknowledged_share_records_are_never_redelivered() {
         (is_settled && deliveries(&[&second]).contains_key(&held)).then_some(())
     });
 
-    let backoff = "share.retry.backoff.ms=1000";
-    node.ok(&["group", "alter", GROUP, "--config", backoff]);
+    // The node creates this topic for the last record of `released_records_wait`.
+    let letters = "errors.deadletterqueue.topic.name=dlq.named";
+    node.ok(&["group", "alter", GROUP, "--config", letters]);
     node.kill_and_restart();
     produce(&node, &["after"]);
     wait_for_deliveries(&[&second], &[("after", &[1])]);
@@ -165,7 +163,7 @@ fn acknowledged_share_records_are_never_redelivered() {
     administrators_see_and_set_offsets(&node);
 }
 
-/// The group has a backoff of one second, so the third delivery comes after three.
+/// The default backoff is one second, so the third delivery comes after three.
 fn released_records_wait(node: &Node, member: &Interactive) {
     produce(node, &["release-late"]);
     eventually("its first delivery", TIMEOUT, || {
@@ -175,9 +173,17 @@ fn released_records_wait(node: &Node, member: &Interactive) {
     wait_for_deliveries(&[member], &[("release-late", &[1, 2, 3])]);
     let waited = first.elapsed();
     assert!(waited > Duration::from_secs(2), "{waited:?}");
+    until_topic_exists(node, "dlq.named");
+}
+
+fn until_topic_exists(node: &Node, topic: &str) {
+    eventually(&format!("{topic} exists"), TIMEOUT, || {
+        node.ok(&["topic", "list"]).contains(topic).then_some(())
+    });
 }
 
 fn assert_dead_letters(node: &Node) {
+    until_topic_exists(node, DEAD_LETTER_TOPIC);
     let dead: Vec<String> = Family::Librdkafka
         .consume(&node.kafka, DEAD_LETTER_TOPIC, 2)
         .iter()
@@ -190,6 +196,11 @@ fn assert_dead_letters(node: &Node) {
         ["reject", "release-always"],
         "what was given up is kept for somebody to look at"
     );
+    let query = "SELECT subject FROM system.problems WHERE kind = 'dead_letters'";
+    eventually("the dead letters are a problem", TIMEOUT, || {
+        let subjects = node.ok(&["sql", "-o", "csv", "-c", query]);
+        subjects.contains(DEAD_LETTER_TOPIC).then_some(())
+    });
 }
 
 /// The group has no members left and has read everything.

@@ -1,7 +1,12 @@
-//! The conditions for the dead-letter topic of a share group (KIP-1191). They are checked when a
-//! group names the topic, and again at each write.
+//! Dead-letter topics of share groups.
+//!
+//! A group can name a topic (KIP-1191), whose conditions are checked then, and again at each write.
+//! All other groups use the *default topic* of the topic that they read, which is their *origin*.
+//! Its name contains the origin, so that the authorizer can keep the copies from users who may not
+//! read the records.
 
 use crate::configs::broker_definition;
+use crate::topics::NAME_LEN_MAX;
 use crate::{Error, Image, Topic};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +16,42 @@ pub const ALLOWED: &str = "errors.deadletterqueue.group.enable";
 const NAME: &str = "errors.deadletterqueue.topic.name";
 const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+
+/// Text before and after the origin in the name of a default topic. The ACLs of a team cover it.
+const AROUND_ORIGIN: (&str, &str) = ("dlq.", ".share-groups");
+
+/// Options of a default topic. Whatever the node's defaults are, it keeps every dead letter, and
+/// takes records of up to 32 MiB, which were small while they were compressed.
+pub const DEFAULT_OPTIONS: &[(&str, &str)] = &[
+    ("cleanup.policy", "delete"),
+    ("max.message.bytes", "33554432"),
+    ("retention.bytes", "-1"),
+    ("retention.ms", "-1"),
+    // Deleted records count against the limit of bytes until their whole segment is deleted.
+    ("segment.bytes", "67108864"),
+];
+
+/// Returns whether groups use default topics. Older nodes would not restrict their readers.
+#[must_use]
+pub fn has_defaults(image: &Image) -> bool {
+    image.feature_level() >= crate::features::LEVEL_OF_SAFE_DEFAULTS
+}
+
+/// Returns the name of the default topic of `origin`.
+#[must_use]
+pub fn default_of(origin: &str) -> String {
+    let (prefix, suffix) = AROUND_ORIGIN;
+    format!("{prefix}{origin}{suffix}")
+}
+
+/// Returns the origin, if `name` is that of a default topic.
+#[must_use]
+pub fn origin_of(name: &str) -> Option<&str> {
+    let (prefix, suffix) = AROUND_ORIGIN;
+    // The length also limits the recursion of the authorizer.
+    let origin = name.strip_prefix(prefix)?.strip_suffix(suffix)?;
+    (name.len() <= NAME_LEN_MAX).then_some(origin)
+}
 
 /// Returns the dead-letter topic `name`, or `None` if the broker has to create it.
 ///

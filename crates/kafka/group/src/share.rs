@@ -13,7 +13,7 @@
 //!
 //! Every transition out of `Acquired` is stored before it takes effect. Until then no other member
 //! gets the record, and after a failed write its member holds it again. `Acquired` itself is not
-//! stored: after a crash the record is available again. In a group with a retry backoff, a record
+//! stored: after a crash the record is available again. With the default retry backoff, a record
 //! waits before it is available again.
 //!
 //! The partitions of work queues have simpler rules ([`QueuePartition`]), and the same stored state.

@@ -63,16 +63,26 @@ fn the_wait_doubles_up_to_its_maximum() {
 }
 
 #[test]
-fn an_expired_lock_waits_and_a_closed_session_does_not() {
+fn an_expired_lock_waits() {
     let mut partition = SharePartition::new(0, LIMITS);
     acquire_first(&mut partition, 0);
     let write = partition.expire(1_000).unwrap();
     assert!(!partition.written(write.ticket, true, 1_000));
     assert_eq!(acquire_first(&mut partition, 1_099), None);
     assert_eq!(acquire_first(&mut partition, 1_100), Some(2));
+}
+
+#[test]
+fn a_closed_session_causes_a_wait_from_the_second_delivery_on() {
+    let mut partition = SharePartition::new(0, LIMITS);
+    acquire_first(&mut partition, 0);
     let write = partition.release("a").unwrap();
-    assert!(partition.written(write.ticket, true, 1_100));
-    assert_eq!(acquire_first(&mut partition, 1_100), Some(3));
+    assert!(partition.written(write.ticket, true, 0));
+    assert_eq!(acquire_first(&mut partition, 0), Some(2));
+    let write = partition.release("a").unwrap();
+    assert!(!partition.written(write.ticket, true, 0));
+    assert_eq!(acquire_first(&mut partition, 199), None);
+    assert_eq!(acquire_first(&mut partition, 200), Some(3));
 }
 
 #[test]

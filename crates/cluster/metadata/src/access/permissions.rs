@@ -1,9 +1,10 @@
 //! Decides what one caller may do, by the rules of Kafka's StandardAuthorizer and by roles.
 
 use super::{
-    AccessState, Acl, AuditEvent, Authorizer, Operation, Outcome, PatternType, Permission,
-    Resource, ResourceType, Role, WILDCARD,
+    ANONYMOUS, AccessState, Acl, AuditEvent, Authorizer, Operation, Outcome, PatternType,
+    Permission, Resource, ResourceType, Role, WILDCARD,
 };
+use crate::dead_letter_topics::origin_of;
 use millstream_types::internal_topics::{AUDIT_TOPIC, is_reserved};
 use std::fmt;
 use std::net::IpAddr;
@@ -31,14 +32,16 @@ pub struct Denied {
 
 impl Denied {
     fn advice(&self) -> &'static str {
-        if changes_audit_log(
-            self.operation,
-            Resource {
-                kind: self.kind,
-                name: &self.name,
-            },
-        ) {
+        let resource = Resource {
+            kind: self.kind,
+            name: &self.name,
+        };
+        if changes_audit_log(self.operation, resource) {
             "only the node changes the audit log"
+        } else if copied_topic(self.operation, resource).is_some() {
+            "ask an administrator for Read on it and on the topic whose dead letters it has"
+        } else if self.user == ANONYMOUS {
+            "log in, or ask an administrator for a role or an ACL that allows it"
         } else {
             "ask an administrator for a role or an ACL that allows it"
         }
@@ -52,7 +55,7 @@ pub struct Permissions {
     pub(super) state: AccessState,
     pub(super) caller: Caller,
     pub(super) role: Option<Role>,
-    /// Set for a super user, and for everyone while permissions are not enforced.
+    /// See [`Authorizer::is_unlimited`].
     pub(super) is_unlimited: bool,
     pub(super) is_audited: bool,
     pub(super) token: Option<Arc<str>>,
@@ -80,6 +83,11 @@ impl Permissions {
         if self.is_unlimited {
             return true;
         }
+        if let Some(origin) = copied_topic(operation, resource)
+            && !self.allows(operation, Resource::topic(origin))
+        {
+            return false;
+        }
         // The node's own topics hold copies of records, which a wildcard or the default would
         // reveal despite a denial.
         let is_own = resource.kind == ResourceType::Topic && is_reserved(resource.name);
@@ -99,7 +107,18 @@ impl Permissions {
         is_allowed
             || self
                 .role
-                .map_or_else(is_open, |role| role.allows(operation, resource))
+                .map_or_else(is_open, |role| self.role_allows(role, operation, resource))
+    }
+
+    /// Read on a group commits its offsets, and wrong offsets make its owner skip records. So the
+    /// role `read-only` has it only for the groups whose names begin with its user's.
+    fn role_allows(&self, role: Role, operation: Operation, resource: Resource<'_>) -> bool {
+        let user = self.caller.user.as_str();
+        let is_foreign_group = role == Role::ReadOnly
+            && (operation, resource.kind) == (Operation::Read, ResourceType::Group)
+            && !resource.name.starts_with(user)
+            && !self.state.reads_any_group(user);
+        !is_foreign_group && role.allows(operation, resource)
     }
 
     /// Returns whether an ACL for this name or one of its prefixes allows the operation. Roles and
@@ -220,6 +239,12 @@ impl fmt::Debug for Permissions {
             .field("role", &self.role)
             .finish_non_exhaustive()
     }
+}
+
+/// Returns the topic whose records an operation would read as dead letters of share groups.
+fn copied_topic(operation: Operation, resource: Resource<'_>) -> Option<&str> {
+    let reads_topic = operation == Operation::Read && resource.kind == ResourceType::Topic;
+    reads_topic.then(|| origin_of(resource.name))?
 }
 
 fn changes_audit_log(operation: Operation, resource: Resource<'_>) -> bool {

@@ -129,6 +129,36 @@ fn roles_allow_what_their_names_say() {
 }
 
 #[test]
+fn dead_letters_of_share_groups_need_read_on_their_origin() {
+    use crate::dead_letter_topics::default_of;
+    let reading = |permission, pattern_type, name: &str| Acl {
+        operation: Read,
+        ..writing(permission, pattern_type, name)
+    };
+    let allow = |name| reading(Permission::Allow, PatternType::Prefixed, name);
+    let deny = reading(Permission::Deny, PatternType::Literal, "t");
+    for (acls, may_read) in [
+        (vec![allow("dlq."), allow("t")], true),
+        (vec![allow("dlq."), allow("u")], false),
+        (vec![allow("dlq.t."), allow("t.")], false),
+        (vec![allow("t")], false),
+        (vec![allow("dlq."), allow("t"), deny], false),
+    ] {
+        let image = &mut Image::default();
+        run(image, CreateAcls(acls.clone()));
+        let ann = of(&Policy::default(), image, "ann");
+        let letters = default_of("t");
+        assert_eq!(
+            ann.allows(Read, Resource::topic(&letters)),
+            may_read,
+            "{acls:?}"
+        );
+        let nested = default_of(&letters);
+        assert!(may_read || !ann.allows(Read, Resource::topic(&nested)));
+    }
+}
+
+#[test]
 fn a_denial_limits_a_role_but_no_super_user() {
     let image = &mut Image::default();
     run(image, role("ann", Role::Admin));

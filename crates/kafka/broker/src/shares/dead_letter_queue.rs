@@ -9,8 +9,9 @@ use crate::shares::dead_letters::DeadLetterWriter;
 use crate::shares::open_partition::{OpenPartition, Outcome};
 use crate::shares::registry::Registry;
 use millstream_group::share::DeadLetterRange;
-use millstream_metadata::dead_letter_topics::{self, ALLOWED};
-use millstream_metadata::topics::{Create, Ensure, Layout};
+use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
+use millstream_metadata::dead_letter_topics::{self, ALLOWED, DEFAULT_OPTIONS};
+use millstream_metadata::topics::{Create, Ensure, Layout, TopicRef};
 use millstream_metadata::{AUTOMATIC, Topic};
 use millstream_partition::{Isolation, PartitionHandle, ReadRequest};
 use millstream_protocol::ResponseError;
@@ -35,11 +36,9 @@ pub(super) async fn write_dead_letters(
     let Some(letters) = registry.options(group).dead_letters else {
         return Ok(());
     };
-    let found = dead_letter_topics::find(&registry.quorum.image(), &letters.topic);
-    let target = match found {
-        Ok(Some(topic)) => topic,
-        Ok(None) => create_topic(registry, &letters.topic).await?,
-        Err(mistake) => return Err(Failure::new(ResponseError::UnknownServerError, mistake)),
+    let target = match &letters.topic {
+        Some(name) => named_topic(registry, name).await?,
+        None => default_topic(registry, opened.log.topic()).await?,
     };
     for one in dead_letters {
         let mut on_their_way = DeadLetterWriter::new(registry, opened, &target);
@@ -48,7 +47,48 @@ pub(super) async fn write_dead_letters(
     Ok(())
 }
 
-async fn create_topic(registry: &Registry, name: &str) -> Result<Arc<Topic>, Failure> {
+async fn named_topic(registry: &Registry, name: &str) -> Result<Arc<Topic>, Failure> {
+    let found = dead_letter_topics::find(&registry.quorum.image(), name);
+    match found {
+        Ok(Some(topic)) => Ok(topic),
+        Ok(None) => create_topic(registry, name, &[(ALLOWED, "true")]).await,
+        Err(mistake) => Err(Failure::new(ResponseError::UnknownServerError, mistake)),
+    }
+}
+
+/// Returns the default dead-letter topic of `origin`, and creates it if necessary.
+async fn default_topic(registry: &Registry, origin: &str) -> Result<Arc<Topic>, Failure> {
+    let name = dead_letter_topics::default_of(origin);
+    let found = registry.quorum.image().topic_named(&name).cloned();
+    let topic = match found {
+        Some(topic) => topic,
+        None => create_topic(registry, &name, DEFAULT_OPTIONS).await?,
+    };
+    // A consumer that waits for dead letters may have created the topic, with the node's retention.
+    let changes: Vec<Alter> = DEFAULT_OPTIONS
+        .iter()
+        .filter(|(option, _)| !topic.overrides.contains_key(*option))
+        .map(|(option, value)| Alter {
+            name: (*option).to_owned(),
+            operation: Operation::Set((*value).to_owned()),
+        })
+        .collect();
+    if !changes.is_empty() {
+        let alter = IncrementalAlter {
+            resource: Resource::Topic(TopicRef::Id(topic.id)),
+            changes,
+            validate_only: false,
+        };
+        registry.quorum.ask(alter).await?;
+    }
+    Ok(topic)
+}
+
+async fn create_topic(
+    registry: &Registry,
+    name: &str,
+    options: &[(&str, &str)],
+) -> Result<Arc<Topic>, Failure> {
     let random = &registry.runtime.random;
     let create_it = Create {
         name: name.to_owned(),
@@ -58,7 +98,10 @@ async fn create_topic(registry: &Registry, name: &str) -> Result<Arc<Topic>, Fai
             replication_factor: AUTOMATIC,
             draw: random.next_u64(),
         },
-        configs: [(ALLOWED.to_owned(), Some("true".to_owned()))].into(),
+        configs: options
+            .iter()
+            .map(|(option, value)| ((*option).to_owned(), Some((*value).to_owned())))
+            .collect(),
         validate_only: false,
     };
     registry.quorum.ask(Ensure(create_it)).await?;

@@ -2,7 +2,7 @@
 
 use crate::shares::registry::Registry;
 use millstream_group::share::Limits;
-use millstream_metadata::Image;
+use millstream_metadata::{Image, dead_letter_topics};
 use millstream_partition::{Isolation, TimeQuery};
 use millstream_types::{BROKER_CONFIGS, GROUP_CONFIGS, OffsetReset, TimestampMs};
 use std::sync::Arc;
@@ -25,8 +25,8 @@ pub(crate) struct ShareOptions {
 /// Dead-letter queue of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DeadLetterOptions {
-    /// `errors.deadletterqueue.topic.name`.
-    pub(crate) topic: Arc<str>,
+    /// `errors.deadletterqueue.topic.name`, or `None` for the default topic of each origin.
+    pub(crate) topic: Option<Arc<str>>,
     /// `errors.deadletterqueue.copy.record.enable`: dead letters contain key, value and headers of
     /// the record.
     pub(crate) copies: bool,
@@ -63,18 +63,7 @@ impl Registry {
             image: &image,
             group,
         };
-        let topic = options.text("errors.deadletterqueue.topic.name", None);
-        let copies = || {
-            options
-                .number("errors.deadletterqueue.copy.record.enable", None)
-                .unwrap_or(false)
-        };
-        let dead_letters = topic
-            .filter(|topic| !topic.is_empty())
-            .map(|topic| DeadLetterOptions {
-                topic: topic.into(),
-                copies: copies(),
-            });
+        let dead_letters = options.dead_letters();
         let defaults = Limits::default();
         let limits = Limits {
             in_flight_max: options
@@ -97,7 +86,10 @@ impl Registry {
                 .unwrap_or(defaults.lock_ms),
             has_dead_letter_queue: dead_letters.is_some(),
             backoff_ms: options
-                .number("share.retry.backoff.ms", None)
+                .number(
+                    "share.retry.backoff.ms",
+                    Some("group.share.retry.backoff.ms"),
+                )
                 .unwrap_or(defaults.backoff_ms),
             backoff_max_ms: options
                 .number("share.retry.backoff.max.ms", None)
@@ -121,6 +113,18 @@ impl Registry {
             dead_letters,
         }
     }
+
+    /// Returns the limit of one partition of a default dead-letter topic.
+    pub(super) fn dead_letter_bytes_max(&self) -> u64 {
+        let image = self.quorum.image();
+        let options = Options {
+            registry: self,
+            image: &image,
+            group: "",
+        };
+        let name = "group.share.dead.letters.max.bytes";
+        options.number(name, Some(name)).unwrap_or(u64::MAX)
+    }
 }
 
 struct Options<'a> {
@@ -130,6 +134,26 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
+    fn dead_letters(&self) -> Option<DeadLetterOptions> {
+        let named = self.text("errors.deadletterqueue.topic.name", None);
+        if let Some(topic) = named.filter(|topic| !topic.is_empty()) {
+            let copies = self.number("errors.deadletterqueue.copy.record.enable", None);
+            return Some(DeadLetterOptions {
+                topic: Some(topic.into()),
+                copies: copies.unwrap_or(false),
+            });
+        }
+        let enable = self.text(
+            "share.dead.letters.enable",
+            Some("group.share.dead.letters.enable"),
+        );
+        let is_off = enable.is_some_and(|value| value.eq_ignore_ascii_case("false"));
+        (!is_off && dead_letter_topics::has_defaults(self.image)).then_some(DeadLetterOptions {
+            topic: None,
+            copies: true,
+        })
+    }
+
     /// Returns the group's value, or that of the broker option `of_broker`, or the default.
     fn text(&self, name: &str, of_broker: Option<&str>) -> Option<&'a str> {
         let Registry { node, given, .. } = self.registry;

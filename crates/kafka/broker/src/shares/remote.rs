@@ -5,6 +5,7 @@ use crate::codes::Failure;
 use crate::shares::registry::Registry;
 use bytes::Bytes;
 use futures::future::join_all;
+use millstream_metadata::dead_letter_topics::origin_of;
 use millstream_partition::{AppendOptions, Origin};
 use millstream_peer::{Api, Call, Handlers, Outcome, Service};
 use millstream_protocol::ResponseError;
@@ -86,6 +87,14 @@ impl Registry {
         let log = self.partitions.ready(target, OPEN_TIMEOUT).await?;
         if let Some(reason) = crate::write_refusal(&self.quorum.image(), log.topic()) {
             return Ok(Err(reason));
+        }
+        let name = log.topic();
+        let bytes_max = self.dead_letter_bytes_max();
+        if origin_of(name).is_some() && log.size() >= bytes_max {
+            let message = format!(
+                "topic {name:?} has reached group.share.dead.letters.max.bytes={bytes_max}: send its dead letters again with `millstream topic resend {name} --all`, and run `millstream topic empty {name}`"
+            );
+            return Err(Failure::new(ResponseError::UnknownServerError, message));
         }
         let batches = match millstream_record::check(batch, &log.validation_rules()) {
             Ok(batches) => batches,

@@ -35,8 +35,11 @@ use std::time::Duration;
 
 const LOCK: Duration = Duration::from_secs(30);
 
+/// Released records return at once, as in Kafka.
+const NO_BACKOFF: &[(&str, &str)] = &[("group.share.retry.backoff.ms", "0")];
+
 async fn node() -> Node {
-    share_node(&Arc::new(SimDisk::new()), &[], &[]).await
+    share_node(&Arc::new(SimDisk::new()), NO_BACKOFF, &[]).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -397,7 +400,7 @@ async fn idle_partition_is_closed_and_resumes() {
 #[tokio::test(start_paused = true)]
 async fn acknowledgements_survive_a_kill() {
     let disk = Arc::new(SimDisk::new());
-    let node = share_node(&disk, &[], &[]).await;
+    let node = share_node(&disk, NO_BACKOFF, &[]).await;
     node.produce("t", batch(&["a", "b", "c", "d"])).await;
     let mut one = Member::new("one", 1);
     assert_eq!(one.take(&node).await.len(), 4);
@@ -405,7 +408,7 @@ async fn acknowledgements_survive_a_kill() {
     node.runtime.tasks.stop();
     drop(node);
     let disk = Arc::new(disk.after_power_cut(|_| 0));
-    let node = Node::on(4, disk, &[]).await;
+    let node = Node::on(4, disk, NO_BACKOFF).await;
     let mut other = Member::new("other", 2);
     assert_eq!(
         delivery_counts(&other.take(&node).await),

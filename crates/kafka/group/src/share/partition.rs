@@ -37,8 +37,8 @@ impl Default for Limits {
             in_flight_max: 2_000,
             deliveries_max: 5,
             lock_ms: 30_000,
-            has_dead_letter_queue: false,
-            backoff_ms: 0,
+            has_dead_letter_queue: true,
+            backoff_ms: 1_000,
             backoff_max_ms: 600_000,
         }
     }

@@ -57,7 +57,7 @@ enum Verdict {
     Missing,
     /// Deliver again, up to the limit.
     Released,
-    /// Like `Released`, without the backoff: the session has ended.
+    /// Like `Released`: the session has ended.
     Returned,
 }
 
@@ -283,12 +283,15 @@ impl SharePartition {
                     cause,
                 });
             }
+            // A member that closes returns records that it has only prefetched. One that crashes
+            // again and again must not use up their deliveries without a wait.
+            let has_failed = verdict == Verdict::Released || count > 1;
             run.phase = Phase::Settling {
                 ticket: settling.ticket,
                 to,
                 count,
                 lock: lock.clone(),
-                backs_off: verdict == Verdict::Released && !to.is_final() && limits.has_backoff(),
+                backs_off: has_failed && !to.is_final() && limits.has_backoff(),
             };
         }
         self.runs.join(&range);

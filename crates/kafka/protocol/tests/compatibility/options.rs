@@ -205,7 +205,21 @@ pub const OPTIONS: &[Difference] = &[
         versions: "all",
         field: "Results[32].Configs[share.retry.backoff.*]",
         behavior: "additional options",
-        reason: "a released or expired record waits before its next delivery. In such a group the limit of record locks counts only unfinished records, and finished ones are stored as archived",
+        reason: "a released or expired record waits before its next delivery. In such a group the limit of record locks counts only unfinished records, and finished ones are stored as archived. The default is one second; `group.share.retry.backoff.ms=0` gives Kafka's behavior",
+    },
+    Difference {
+        api: "DescribeConfigs",
+        versions: "all",
+        field: "Results[32].Configs[share.dead.letters.enable]",
+        behavior: "an additional option",
+        reason: "a share group copies the records that it gives up to `dlq.TOPIC.share-groups`; `group.share.dead.letters.enable=false` gives Kafka's behavior",
+    },
+    Difference {
+        api: "DescribeConfigs",
+        versions: "all",
+        field: "Results[4].Configs[offsets.retention.minutes]*",
+        behavior: "-1 by default",
+        reason: "a group that pauses keeps its offsets, up to `offsets.retention.max.empty.groups`; `offsets.retention.minutes=10080` gives Kafka's behavior",
     },
     Difference {
         api: "DescribeConfigs",

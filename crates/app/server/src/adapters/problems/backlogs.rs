@@ -10,6 +10,7 @@ use futures::StreamExt;
 use millstream_coordinator::group::deployment_of;
 use millstream_events::WorkQueue;
 use millstream_http::TrafficSubject as Subject;
+use millstream_metadata::dead_letter_topics::origin_of;
 use millstream_operations::{
     GroupDetail, Groups, ObjectHealth, Problem, ProblemKind as Kind, QueueRef, Queues,
 };
@@ -77,6 +78,12 @@ impl Survey {
     /// Returns the problems that no node finds in the status of its own tasks.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.groups.values().flatten().cloned());
+        // No object owns the dead letters of share groups.
+        for (topic, letters) in &self.letters {
+            if letters.count > 0 && origin_of(topic).is_some() {
+                problems.extend(letters.problems(&format!("topic {topic}")));
+            }
+        }
         for health in self.objects.values() {
             let is_wanted = |one: &&Problem| {
                 health.state.is_none()
@@ -126,7 +133,11 @@ impl NodeProblems {
         };
         let groups = groups.and_then(Result::ok);
         let topics = graph.objects().flat_map(|one| &one.footprint.dead_letters);
-        let topics = BTreeSet::from_iter(topics).into_iter();
+        let image = self.access.image();
+        let names = image.topics().map(|one| &*one.name);
+        let names = names.filter(|name| origin_of(name).is_some());
+        let of_share_groups = Vec::from_iter(names.map(str::to_owned));
+        let topics = BTreeSet::from_iter(topics.chain(&of_share_groups)).into_iter();
         let letters = Vec::from_iter(topics.map(|one| (one.clone(), surveyor.letters(one))));
         let own = Vec::from_iter(
             graph

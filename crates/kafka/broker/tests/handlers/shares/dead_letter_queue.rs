@@ -2,9 +2,16 @@
 
 use super::{node, set};
 use crate::node::{Node, batch};
-use crate::share_client::{ACCEPT, GROUP, Member, REJECT, RELEASE, delivery_counts, key};
+use crate::share_client::{
+    ACCEPT, GROUP, Member, REJECT, RELEASE, delivery_counts, key, share_node,
+};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millstream_record::{Limits, split};
+use millstream_runtime::SimDisk;
+use std::sync::Arc;
+use std::time::Duration;
+
+const DEFAULT_TOPIC: &str = "dlq.t.share-groups";
 
 /// Returns value and headers of the dead letters.
 async fn dead_letters(node: &Node, topic: &str) -> Vec<(Option<String>, Vec<String>)> {
@@ -141,4 +148,85 @@ async fn a_rejected_dead_letter_is_written_without_its_record() {
             ["t", "0", "3"]
         ]
     );
+}
+
+/// A way in which a delivery fails.
+#[derive(Debug, Clone, Copy)]
+enum Failure {
+    Release,
+    ExpiredLock,
+    Crash,
+}
+
+#[tokio::test(start_paused = true)]
+async fn by_default_a_record_is_given_up_only_after_backoffs_and_with_a_dead_letter() {
+    for failure in [Failure::Release, Failure::ExpiredLock, Failure::Crash] {
+        let node = share_node(&Arc::new(SimDisk::new()), &[], &[]).await;
+        node.produce("t", batch(&["job"])).await;
+        let clock = &node.runtime.clock;
+        let mut waited = Duration::ZERO;
+        for (count, id) in (1..=5_i16).zip(["a", "b", "c", "d", "e"]) {
+            let mut member = Member::new(id, count.unsigned_abs().into());
+            let began = clock.elapsed();
+            let taken = member.take_within(&node, 20_000).await;
+            waited += clock.elapsed() - began;
+            assert_eq!(delivery_counts(&taken), [(0, count)], "{failure:?}");
+            match failure {
+                Failure::Release => {
+                    assert_eq!(member.acknowledge(&node, 0, 0, &[RELEASE]).await, 0);
+                }
+                Failure::ExpiredLock => clock.sleep(super::LOCK).await,
+                Failure::Crash => member.disconnect(&node),
+            }
+        }
+        assert!(waited > Duration::from_secs(10), "{failure:?}: {waited:?}");
+        assert_eq!(Member::new("f", 6).take_within(&node, 20_000).await, []);
+        let letters = dead_letters(&node, DEFAULT_TOPIC).await;
+        assert_eq!(letters.len(), 1, "{failure:?}");
+        assert_eq!(letters[0].0.as_deref(), Some("job"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn default_dead_letters_never_expire_whoever_creates_their_topic() {
+    for exists in [false, true] {
+        let node = share_node(&Arc::new(SimDisk::new()), &[], &[]).await;
+        if exists {
+            node.topic(DEFAULT_TOPIC, 1, &[]).await;
+        }
+        node.produce("t", batch(&["job"])).await;
+        let mut one = Member::new("one", 1);
+        assert_eq!(one.take(&node).await.len(), 1);
+        assert_eq!(one.acknowledge(&node, 0, 0, &[REJECT]).await, 0);
+        let letters = dead_letters(&node, DEFAULT_TOPIC).await;
+        assert_eq!(letters[0].0.as_deref(), Some("job"));
+        let image = node.quorum.image();
+        let config = &image.topic_named(DEFAULT_TOPIC).unwrap().config;
+        assert_eq!((config.retention_ms, config.retention_bytes), (-1, -1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_can_give_up_records_as_in_kafka() {
+    let node = node().await;
+    set(&node, &[("share.dead.letters.enable", "false")]).await;
+    node.produce("t", batch(&["job"])).await;
+    let mut one = Member::new("one", 1);
+    assert_eq!(one.take(&node).await.len(), 1);
+    assert_eq!(one.acknowledge(&node, 0, 0, &[REJECT]).await, 0);
+    assert!(node.quorum.image().topic_named(DEFAULT_TOPIC).is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_the_limit_of_dead_letters_the_group_keeps_its_records() {
+    let limit = [("group.share.dead.letters.max.bytes", "1")];
+    let node = share_node(&Arc::new(SimDisk::new()), &limit, &[]).await;
+    node.produce("t", batch(&["a", "b"])).await;
+    let mut one = Member::new("one", 1);
+    assert_eq!(one.take(&node).await.len(), 2);
+    assert_eq!(one.acknowledge(&node, 0, 0, &[REJECT]).await, 0);
+    assert_eq!(one.acknowledge(&node, 1, 1, &[REJECT]).await, -1);
+    assert_eq!(dead_letters(&node, DEFAULT_TOPIC).await.len(), 1);
+    let again = one.take_within(&node, 60_000).await;
+    assert_eq!(delivery_counts(&again), [(1, 2)]);
 }

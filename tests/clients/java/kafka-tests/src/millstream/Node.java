@@ -98,6 +98,9 @@ public final class Node {
     public void start() {
         List<String> command = new ArrayList<>(List.of(BINARY, "serve", "--data-dir", folder.toString(), "--http", "127.0.0.1:0", "--node-id", String.valueOf(id)));
         Map<String, String> all = new TreeMap<>(options);
+        // Kafka's share groups deliver a released record at once, and write no dead letters.
+        all.put("group.share.retry.backoff.ms", "0");
+        all.put("group.share.dead.letters.enable", "false");
         all.put("listeners", listener + "://127.0.0.1:" + inner);
         all.put("advertised.listeners", listener + "://" + address());
         all.put("listener.security.protocol.map", listener + ":PLAINTEXT");
