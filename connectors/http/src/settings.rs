@@ -11,8 +11,7 @@ use std::net::SocketAddr;
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SourceSettings {
-    /// Address to listen on. Any address except 127.0.0.1 is open to other machines, so set a
-    /// `bearer_token` too.
+    /// Address to listen on. An address beyond localhost needs a `bearer_token`.
     #[serde(default = "loopback")]
     #[schemars(with = "String")]
     pub listen: SocketAddr,
@@ -41,6 +40,32 @@ pub struct SourceSettings {
     /// `${env:MILLSTREAM_SECRET_...}`.
     #[serde(default)]
     pub bearer_token: Option<String>,
+    /// Accept requests of other machines without a `bearer_token`, for example behind a proxy that
+    /// authenticates them.
+    #[serde(default)]
+    pub allow_unauthenticated: bool,
+}
+
+impl SourceSettings {
+    /// Checks that other machines need a token.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        let has_token = self
+            .bearer_token
+            .as_ref()
+            .is_some_and(|token| !token.is_empty());
+        if has_token || self.allow_unauthenticated || self.listen.ip().to_canonical().is_loopback()
+        {
+            return Ok(());
+        }
+        Err(Error::Spec(vec![Problem {
+            field: "settings.bearer_token".to_owned(),
+            value: None,
+            expected: format!(
+                "a token, because other machines can reach {}; or listen on 127.0.0.1, or set allow_unauthenticated=true",
+                self.listen
+            ),
+        }]))
+    }
 }
 
 /// Settings of the http sink.

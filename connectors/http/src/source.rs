@@ -36,6 +36,10 @@ impl Connector for HttpSource {
     fn local_paths(&self, _: &SourceSettings) -> Vec<LocalPath> {
         Vec::new()
     }
+
+    fn check(&self, settings: &SourceSettings) -> Result<(), Error> {
+        settings.check()
+    }
 }
 
 impl Source for HttpSource {

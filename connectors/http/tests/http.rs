@@ -283,6 +283,30 @@ async fn events_are_acknowledged_only_after_their_append() {
     assert_eq!(node.status().state, State::Running);
 }
 
+/// The check binds no address.
+#[test]
+fn an_address_beyond_localhost_needs_a_token() {
+    for (settings, is_accepted) in [
+        (json!({}), true),
+        (json!({"listen": "[::1]:8090"}), true),
+        (json!({"listen": "0.0.0.0:8090"}), false),
+        (json!({"listen": "[::]:8090"}), false),
+        (json!({"listen": "0.0.0.0:8090", "bearer_token": ""}), false),
+        (json!({"listen": "0.0.0.0:8090", "bearer_token": "t"}), true),
+        (
+            json!({"listen": "0.0.0.0:8090", "allow_unauthenticated": true}),
+            true,
+        ),
+    ] {
+        let parsed = serde_json::from_value(settings.clone()).unwrap();
+        let checked = millstream_connect::Connector::check(&HttpSource, &parsed);
+        assert_eq!(checked.is_ok(), is_accepted, "{settings}");
+        if let Err(error) = checked {
+            assert!(error.to_string().contains("bearer_token"), "{error}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_port_in_use_is_retried() {
     let node = Node::new();
