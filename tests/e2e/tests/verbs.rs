@@ -6,6 +6,7 @@ mod access;
 mod brokers;
 mod changes;
 mod command_line;
+mod consent;
 mod databases;
 mod delays;
 mod deployments;

@@ -104,7 +104,7 @@ pub mod tests {
 
     /// Returns all commands except `help`, each before its subcommands.
     pub fn all_commands() -> Vec<clap::Command> {
-        let mut root = Args::command();
+        let mut root = crate::consent::with_yes(Args::command());
         root.build();
         let mut pending = vec![&root];
         let mut all = Vec::new();

@@ -17,7 +17,7 @@ const GROUPS: [(&str, &str); 8] = [
 
 /// Returns the command line with its grouped help.
 pub fn command_line() -> Command {
-    let root = Args::command();
+    let root = crate::consent::with_yes(Args::command());
     let help = Command::new("help").about("Print the help of a command");
     let mut groups: Vec<(&str, Vec<Command>)> = Vec::new();
     for command in root.get_subcommands().chain([&help]) {

@@ -7,6 +7,7 @@ mod args;
 mod backend;
 mod change;
 mod commands;
+mod consent;
 mod help;
 mod prompt;
 #[cfg(test)]
@@ -46,8 +47,9 @@ fn run() -> Result<(), Error> {
     if let Some(served) = millstream_server::run_as_sql_worker() {
         return Ok(served?);
     }
-    let args = Args::from_arg_matches(&help::command_line().get_matches());
-    let args = args.unwrap_or_else(|error| error.exit());
+    let matches = help::command_line().get_matches();
+    let args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    consent::obtain(&matches)?;
     match args.command {
         Command::Completions(command) => return commands::completions::run(&command),
         Command::Version => return commands::version::run(),

@@ -17,6 +17,8 @@ const HEADINGS: [&str; 3] = ["Options:", "Connection and output:", "Output:"];
 /// Heading of the options that all `topic` and `group` commands share. They too need to be used
 /// with only one.
 const BROKERS: &str = "Any Kafka cluster:";
+/// Help of the `--yes` that only skips the question in a terminal, which `consent.rs` tests.
+const ONLY_IN_TERMINAL: &str = "Do not ask in a terminal";
 /// Options that only print text.
 const INFO_OPTIONS: [&str; 2] = ["--help", "--version"];
 
@@ -168,6 +170,7 @@ impl CommandLine {
                     && !GLOBAL_OPTIONS.contains(&option.as_str())
                     && !INFO_OPTIONS.contains(&option.as_str())
                     && !option.starts_with(BROKERS)
+                    && (*option != "--yes" || !self.helps[verb].contains(ONLY_IN_TERMINAL))
             });
             missing.extend(
                 wanted

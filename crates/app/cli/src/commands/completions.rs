@@ -20,7 +20,7 @@ pub struct Completions {
 pub fn run(command: &Completions) -> Result<(), Error> {
     clap_complete::generate(
         command.shell,
-        &mut Args::command(),
+        &mut crate::consent::with_yes(Args::command()),
         "millstream",
         &mut std::io::stdout(),
     );

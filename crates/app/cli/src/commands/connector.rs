@@ -77,7 +77,8 @@ enum Verb {
         /// The tables to copy [default: all].
         #[arg(value_name = "TABLE")]
         tables: Vec<String>,
-        /// Let a sink drop a table or index that it has created, if its key or a type must change.
+        /// Do not ask for confirmation, and let a sink drop a table or index that it has created, if
+        /// its key or a type must change.
         #[arg(long)]
         yes: bool,
         #[command(flatten)]

@@ -2,6 +2,7 @@
 
 use crate::args::Node;
 use crate::commands::source_progress;
+use crate::consent::has_terminal;
 use clap::{Args as ClapArgs, Subcommand};
 use millstream_command::Error;
 use millstream_command::http::{Client, rows, segment};
@@ -38,7 +39,7 @@ pub enum Verb<D: Deletion = Delete> {
     /// --partition, this also deletes any state, after a confirmation. Views and sources can only
     /// be reset to earliest.
     Reset(Reset),
-    /// Stop and delete the deployment. Asks for confirmation if it has state. Its topics remain.
+    /// Stop and delete the deployment. Its topics remain.
     Delete(D),
 }
 
@@ -83,7 +84,7 @@ pub trait Deletion: ClapArgs {
 pub struct Delete {
     /// The name, as `list` shows it.
     name: String,
-    /// Do not ask for confirmation before state is deleted.
+    /// Do not ask for confirmation. A script needs this to delete state.
     #[arg(long, short)]
     yes: bool,
 }
@@ -170,7 +171,8 @@ pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(
         }
         Verb::Delete(deletion) => {
             let name = deletion.name();
-            if deletion.asks() {
+            // In a terminal, `consent` has asked already.
+            if deletion.asks() && !has_terminal() {
                 confirm_state(&client.get(&at(name)).await?, name)?;
             }
             let answer = client.delete(&(at(name) + deletion.query())).await?;

@@ -100,7 +100,7 @@ enum Verb {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Delete a queue. Asks for confirmation if it has messages. A topic that was named with --topic
+    /// Delete a queue. A script needs --yes if it has messages. A topic that was named with --topic
     /// stays.
     Delete {
         /// The queue.
@@ -201,7 +201,7 @@ pub async fn run(command: Queue) -> Result<(), Error> {
             (name, "purged", call(&client, "PurgeQueue", &body).await?)
         }
         Verb::Delete { name, yes } => {
-            if !yes && !is_empty(&find(&client, &name).await?) {
+            if !yes && !crate::consent::has_terminal() && !is_empty(&find(&client, &name).await?) {
                 let question = format!("Delete {name} with its messages?");
                 confirm(&question, "delete the queue with its messages")?;
             }

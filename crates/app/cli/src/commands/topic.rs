@@ -57,7 +57,7 @@ enum Verb {
     Delete {
         /// The topic.
         name: String,
-        /// Do not ask for confirmation. The command asks if the topic's Iceberg table has rows that
+        /// Do not ask for confirmation. A script needs this if the topic's Iceberg table has rows that
         /// are no longer in its log.
         #[arg(long, short)]
         yes: bool,

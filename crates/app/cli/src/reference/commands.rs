@@ -13,6 +13,11 @@ pub fn page() -> Page {
          0 for success, 1 for a failure, 2 for wrong usage, and 3 for changes with `diff --exit-code` or a difference with `verify`. The last sections have the options that several commands
          share. A verb that is the same for several kinds of objects is described only for the first.",
     );
+    page.paragraph(
+        "In a terminal, a command that deletes records, or something that others use, names the harm and asks. `--yes` skips
+         the question. A script without a terminal needs `--yes` only where the help says so, or that the command asks for
+         confirmation. Statements of `sql` run without a question, as in `psql`.",
+    );
     let mut shared = BTreeMap::new();
     let commands = &all_commands()[1..];
     let originals = originals(commands);
