@@ -185,7 +185,7 @@ function PasswordForm({ user, close }: { user: string; close: () => void }) {
     if (new_password !== repeated) throw new Error('The two new passwords differ.')
     await send('PUT', `${SESSION}/password`, { old_password, new_password })
     close()
-    succeeded('Your password is changed. Your other sessions have ended.')
+    succeeded('Your password is changed. Your tokens and other sessions have ended.')
     // The change has ended this session too. If the login fails, the dialog for an ended session takes over.
     await send('POST', SESSION, { user, password: new_password })
     await mutate(SESSION)

@@ -23,7 +23,7 @@ import { link, useQuery } from '../route'
 import { useRights, useSession } from '../session'
 import { ROLES, UserForm, acl, type Acl } from './user-form'
 
-type User = { name: string; role: string | null; has_password: boolean; in_options: boolean }
+type User = { name: string; role: string | null; has_password: boolean; in_options: boolean; reads_any_group: boolean }
 
 const addUser = (existing?: string) => {
   const id = modals.open({
@@ -179,7 +179,7 @@ const Acls = () => (
 )
 
 const ROLE_RIGHTS: Record<string, string> = {
-  'read-only': 'describes everything, reads all topics, and consumes in any group',
+  'read-only': 'describes everything, reads all topics, and consumes in the groups whose names begin with its own',
   write: 'does everything with topics, groups and transactional ids',
   admin: 'does everything, also with users, permissions and the cluster',
 }
@@ -225,6 +225,8 @@ function UserPage({ name }: { name: string }) {
               <>
                 <b>{role}</b>
                 {!user?.role && ', the role of all users'}: {ROLE_RIGHTS[role]}, unless an ACL denies it.
+                {(user ?? users.data.find((one) => one.name === '*'))?.reads_any_group &&
+                  ' An earlier release gave this role, so it still consumes in every group.'}
               </>
             ) : (
               'No role. The user may do only what the ACLs allow.'
@@ -466,9 +468,8 @@ export default function Access({ name }: { name?: string }) {
         )}
       </Heading>
       {!is_enforced && (
-        <Alert color="orange" mb="md" title="Every client has all rights">
-          The first role or ACL changes that for good: clients without one are then refused, also on Kafka listeners
-          without a login.
+        <Alert color="orange" mb="md" title="Every user has all rights">
+          The first role or ACL changes that for good: users without one are then refused.
         </Alert>
       )}
       {!user.is_admin ? (

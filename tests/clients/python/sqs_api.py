@@ -383,7 +383,8 @@ def given_attributes():
 def purge_behind_a_transaction():
     native("POST", "v1/topics", {"name": "tx", "partitions": 1})
     queue = create("tx", Topic="tx")
-    producer = Producer({"bootstrap.servers": KAFKA, "transactional.id": "tx"})
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanisms": "SCRAM-SHA-256", "sasl.username": "root", "sasl.password": "root-password"}
+    producer = Producer(login | {"bootstrap.servers": KAFKA, "transactional.id": "tx"})
     producer.init_transactions(60)
     producer.begin_transaction()
     producer.produce("tx", "open")

@@ -73,6 +73,8 @@ fn start(keys: &Keys) -> Node {
     Node::start(&[
         LISTENERS,
         PROTOCOLS,
+        // The clients of PLAINTEXT and SSL have no user.
+        "allow.anonymous.clients=true",
         &format!("ssl.keystore.location={}", keys.path("server.pem")),
         &format!(
             "listener.name.mtls.ssl.truststore.location={}",

@@ -295,7 +295,11 @@ const CALLS: &[Call] = &[
 
 #[test]
 fn kafka_console_tools_work() {
-    let node = Node::start(&["group.initial.rebalance.delay.ms=0"]);
+    // The tools do not log in, and one of them creates a user.
+    let node = Node::start(&[
+        "group.initial.rebalance.delay.ms=0",
+        "allow.anonymous.clients=true",
+    ]);
     let address = format!("--bootstrap-server {}", node.kafka);
     let mut filled = vec![("@".to_owned(), address)];
     for (name, content) in FILES {

@@ -8,8 +8,9 @@ use crate::throttle::Throttle;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millstream_metadata::access::{
-    ANONYMOUS, Acl, AclFilter, Authorizer, CreateToken, Outcome, Role, Token,
+    ANONYMOUS, Acl, AclFilter, Authorizer, CreateToken, DeleteToken, Outcome, Role, Token,
 };
+use millstream_metadata::features::LEVEL_OF_SAFE_DEFAULTS;
 use millstream_metadata::{Command, Image};
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
@@ -116,6 +117,7 @@ impl Access {
         // Other attempts may have failed during the wait.
         self.begin_login(user, from)?;
         let password = password.to_owned();
+        let checked = credential.clone();
         let hashed = self
             .config
             .runtime
@@ -127,7 +129,9 @@ impl Access {
         if is_verified {
             self.passwords.remember(fingerprint);
         }
-        self.end_login(user, from, is_verified)
+        // The password can have changed during the wait.
+        let is_current = self.credential(scram, user) == checked;
+        self.end_login(user, from, is_verified && is_current)
     }
 
     /// Checks that the client may try a password now.
@@ -243,13 +247,26 @@ impl Access {
         Ok(self.caller(&user, from, Proof::Token { sha256, is_session }))
     }
 
-    /// Finds a valid token. The tokens of a user who was removed from the node's options are not
-    /// valid.
+    /// Finds a valid token.
     pub fn token(&self, sha256: &str) -> Option<Token> {
         let image = self.image();
         let token = image.access().token(sha256, self.now_ms())?;
         let is_external = token.is_session && token.name.starts_with(OIDC_SESSION_PREFIX);
-        (is_external || self.passwords.has_user(&image, &token.user)).then(|| token.clone())
+        let has_user = is_external || self.passwords.has_user(&image, &token.user);
+        (has_user && !self.is_outdated(token)).then(|| token.clone())
+    }
+
+    /// Returns whether the token was issued for a password that the node's options no longer have.
+    /// The controller removes the tokens of a stored password itself.
+    pub fn is_outdated(&self, token: &Token) -> bool {
+        let Token {
+            user,
+            sha256,
+            password_stamp,
+            ..
+        } = token;
+        password_stamp.is_some()
+            && *password_stamp != self.passwords.stamp(&self.image(), user, sha256)
     }
 
     /// Stores the hash of a new token and returns its secret.
@@ -270,6 +287,22 @@ impl Access {
             lifetime,
             is_session,
         } = token;
+        let image = self.image();
+        let is_replaced =
+            |old: &Token| old.name == name && old.user == user && self.is_outdated(old);
+        let has_outdated = image.access().tokens().any(is_replaced);
+        if has_outdated {
+            let deletion = DeleteToken {
+                name: name.clone(),
+                user: user.to_owned(),
+            };
+            self.ask(deletion).await?;
+        }
+        let password_stamp = if image.feature_level() >= LEVEL_OF_SAFE_DEFAULTS {
+            self.passwords.stamp(&image, user, &sha256)
+        } else {
+            None
+        };
         let created_ms = self.now_ms();
         let expires_ms = lifetime
             .map(|time| created_ms.saturating_add(time.as_millis().try_into().unwrap_or(i64::MAX)));
@@ -280,6 +313,7 @@ impl Access {
             created_ms,
             expires_ms,
             is_session,
+            password_stamp,
         };
         self.ask(CreateToken(token)).await
     }

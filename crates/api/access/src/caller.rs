@@ -23,8 +23,8 @@ pub enum Right<'a> {
     DescribeConfigs(&'a str),
     AlterConfigs(&'a str),
     DescribeGroup(&'a str),
-    /// Deleting a group or moving its offsets. Read is not enough, because read-only users have it
-    /// for their consumers.
+    /// Deleting a group or moving its offsets. Read is not enough, because it is the right of the
+    /// group's consumers.
     ChangeGroup(&'a str),
     AlterGroupConfigs(&'a str),
     DescribeCluster,
@@ -136,6 +136,8 @@ pub struct Caller {
     /// Set if the user had a password or a role at the login. A user of a certificate or of an
     /// identity provider is deleted with its role.
     was_known: bool,
+    /// Stamp of the password with which it logged in, if that password is in the options.
+    password_stamp: Option<String>,
     /// Name of its API token or access key.
     token: Option<Arc<str>>,
     /// Other users who must have each right too.
@@ -152,8 +154,13 @@ impl Caller {
             } => access.token(sha256),
             _ => None,
         };
+        let password_stamp = match identity.proof {
+            Proof::Password { .. } => access.passwords.stamp(&access.image(), &identity.user, ""),
+            _ => None,
+        };
         Self {
             limits: Vec::new(),
+            password_stamp,
             token: token.map(|token| token.name.into()),
             was_known: access.has_user(&identity.user),
             access,
@@ -260,6 +267,7 @@ impl Caller {
                 let image = self.access.image();
                 self.access.passwords.has_user(&image, self.name())
                     && *stored_salt == passwords::stored_salt(&image, self.name())
+                    && self.password_stamp == self.access.passwords.stamp(&image, self.name(), "")
             }
             Proof::Token { sha256, .. } => self.access.token(sha256).is_some(),
         };

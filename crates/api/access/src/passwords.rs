@@ -53,6 +53,14 @@ impl Passwords {
         (scram, self.credential(image, scram, user))
     }
 
+    /// Returns a hash of `subject` and the user's password, if that password is in the options.
+    pub fn stamp(&self, image: &Image, user: &str, subject: &str) -> Option<String> {
+        if stored_mechanism(image, user).is_some() {
+            return None;
+        }
+        self.configured.stamp(user, subject).map(hex::encode)
+    }
+
     /// Returns the cache key of a password. It covers the credential, so a replaced password is not
     /// found.
     pub fn fingerprint(&self, credential: &Credential, password: &str) -> Vec<u8> {

@@ -85,7 +85,7 @@ impl Call {
     }
 
     /// Returns a queue whose messages the caller may take away from other workers. Read on the
-    /// queue's group would not do, because read-only users have it.
+    /// queue's group would not do, because read-only users can have it.
     async fn queue_to_consume(&self, url: &str) -> Answer<Queue> {
         let queue = self.queue(url, READ).await?;
         let group = queue.group();

@@ -111,6 +111,8 @@ impl Login<'_> {
                 Err(_) => break None,
             }
         };
+        // The client can delay its proof until the password has changed.
+        let is_current = self.access.credential(Scram::Sha256, user) == credential.0;
         // Tools match on the exact text of this PostgreSQL error.
         let failed = |_| {
             Error::new(
@@ -120,7 +122,7 @@ impl Login<'_> {
         };
         let caller = self
             .access
-            .end_login(user, from, signature.is_some())
+            .end_login(user, from, signature.is_some() && is_current)
             .map_err(failed)?;
         self.writer.send(&Authentication::SASLFinal(
             signature.unwrap_or_default().into(),

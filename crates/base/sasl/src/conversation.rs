@@ -7,7 +7,7 @@
 //!                                                            +-- session expired: only SaslHandshake
 //! ```
 
-use crate::{Error, Exchange, Mechanism, Step, Users};
+use crate::{Credential, Error, Exchange, Mechanism, Scram, Step, Users};
 use std::sync::Arc;
 
 /// Minimum time between two reauthentications. An earlier attempt is answered as if no
@@ -112,6 +112,8 @@ struct Session {
     user: Arc<str>,
     mechanism: Mechanism,
     expires_at_ms: Option<u64>,
+    /// Credential of the password at the login; `None` for a bearer token.
+    credential: Option<(Scram, Credential)>,
 }
 
 impl Conversation {
@@ -119,6 +121,14 @@ impl Conversation {
     #[must_use]
     pub fn user(&self) -> Option<&Arc<str>> {
         self.session.as_ref().map(|session| &session.user)
+    }
+
+    /// Returns the authenticated user if its password was changed or deleted after the login.
+    #[must_use]
+    pub fn outdated_user(&self, users: &impl Users) -> Option<&str> {
+        let session = self.session.as_ref()?;
+        let (scram, credential) = session.credential.as_ref()?;
+        (users.credential(*scram, &session.user) != *credential).then_some(&*session.user)
     }
 
     /// Returns whether the next frame is a token without Kafka's request header.
@@ -265,6 +275,7 @@ impl Conversation {
                         user: user.into(),
                         mechanism,
                         expires_at_ms,
+                        credential: exchange.credential.take(),
                     });
                     self.stage = Stage::Idle;
                     Verdict::Authenticated {
@@ -298,7 +309,6 @@ const fn name<'a>(request: &Request<'a>) -> &'a str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Credential, Scram};
 
     struct NoUsers;
 

@@ -45,6 +45,8 @@ pub struct Exchange {
     user: Option<String>,
     /// Time until the accepted bearer token expires.
     pub(crate) lifetime_ms: Option<u64>,
+    /// Credential of the password that the client has to prove.
+    pub(crate) credential: Option<(Scram, Credential)>,
 }
 
 #[derive(Debug)]
@@ -85,6 +87,7 @@ impl Exchange {
             state: State::Initial { nonce },
             user: None,
             lifetime_ms: None,
+            credential: None,
         }
     }
 
@@ -112,10 +115,17 @@ impl Exchange {
             self.mechanism,
             std::mem::replace(&mut self.state, State::Finished),
         ) {
-            (Mechanism::Plain, State::Initial { .. }) => plain(token, users),
+            (Mechanism::Plain, State::Initial { .. }) => {
+                let step = plain(token, users)?;
+                if let Step::Done { user, .. } = &step {
+                    self.credential = Some((Scram::Sha256, users.credential(Scram::Sha256, user)));
+                }
+                Ok(step)
+            }
             (Mechanism::Scram(scram), State::Initial { nonce }) => {
                 let message = ClientFirst::parse(scram, token, self.user.as_deref())?;
                 let (challenge, challenged) = start_scram(scram, message, &nonce, users)?;
+                self.credential = Some((scram, challenged.credential.clone()));
                 self.state = State::Challenged(challenged);
                 Ok(Step::Challenge(challenge))
             }

@@ -18,6 +18,8 @@ pub struct InitialUsers {
 struct User {
     tag: Vec<u8>,
     credentials: BTreeMap<Scram, Credential>,
+    /// Key of [`InitialUsers::stamp`].
+    stamp_key: Vec<u8>,
 }
 
 impl InitialUsers {
@@ -47,6 +49,11 @@ impl InitialUsers {
             let user = unchanged.unwrap_or_else(|| User {
                 tag,
                 credentials: Scram::ALL.into_iter().map(derive).collect(),
+                stamp_key: Scram::Sha256.salted_password(
+                    password,
+                    format!("millstream stamp/{name}").as_bytes(),
+                    Credential::ITERATIONS_MIN,
+                ),
             });
             next.insert(name.clone(), user);
         }
@@ -74,6 +81,15 @@ impl InitialUsers {
         let users = self.read();
         let known = users.get(user).and_then(|one| one.credentials.get(&scram));
         known.map_or_else(|| self.decoy_credential(scram, user), Clone::clone)
+    }
+
+    /// Returns a hash of `subject` and the user's password. Unlike a credential, it is the same in
+    /// every process, and a guess at the password costs as much. Stored: never change its formula.
+    #[must_use]
+    pub fn stamp(&self, user: &str, subject: &str) -> Option<Vec<u8>> {
+        let users = self.read();
+        let key = &users.get(user)?.stamp_key;
+        Some(Scram::Sha256.hmac(key, subject.as_bytes()))
     }
 
     /// Returns a credential that no password matches.

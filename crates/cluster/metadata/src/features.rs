@@ -4,10 +4,12 @@
 //! only when [`Image::feature_level`] has reached that level. Until then a node writes what the
 //! earlier release writes, so that it can go back to that release.
 
-use crate::{Decision, Error, Image, Record, deployments};
+use crate::{Decision, Error, Image, Record, cold_retention, deployments};
 use millstream_types::{BrokerEpoch, BrokerId};
 
-pub use millstream_upgrade::{LEVEL_OF_0_4, LEVEL_OF_SYNCS, LEVEL_SUPPORTED};
+pub use millstream_upgrade::{
+    LEVEL_OF_0_4, LEVEL_OF_SAFE_DEFAULTS, LEVEL_OF_SYNCS, LEVEL_SUPPORTED,
+};
 
 /// Most bytes of converted objects in the entry that raises the level, which must fit one call to a
 /// follower. The other objects stay as they are, because readers convert too.
@@ -27,7 +29,8 @@ pub fn raise(image: &Image, upgraded: &[(BrokerId, BrokerEpoch)]) -> Decision<bo
         cluster_id,
         feature_level: LEVEL_SUPPORTED,
     });
-    let mut records = Vec::from_iter(level);
+    let mut records = cold_retention::keep_present(image);
+    records.extend(level);
     let mut bytes = 0;
     for stored in image.deployment_records() {
         let Some(next) = deployments::converted(&stored) else {

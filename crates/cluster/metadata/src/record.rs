@@ -203,7 +203,13 @@ pub enum Record {
     RemoveAcl(Acl),
     /// Sets or unsets a user's role.
     #[serde(rename = "role.1")]
-    Role { user: String, role: Option<Role> },
+    Role {
+        user: String,
+        role: Option<Role>,
+        /// Limits `read-only` to the groups whose names begin with its user's.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_own_groups: bool,
+    },
     /// A new API token or session.
     #[serde(rename = "token.1")]
     Token(Token),

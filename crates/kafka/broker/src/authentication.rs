@@ -23,7 +23,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// SASL settings: the listeners that require authentication.
+/// SASL settings: the listeners that require or accept authentication.
 #[derive(Debug, Clone, Default)]
 pub struct Sasl {
     /// Authentication rules by listener name.
@@ -123,6 +123,36 @@ impl Authentication {
 }
 
 impl Broker {
+    /// Lets a client log in on a listener without SASL, once the node has users. Without a login it
+    /// has only the rights that were granted to [`ANONYMOUS`].
+    pub(crate) fn offer_login(&self, connection: &ConnectionContext, frame: &Bytes) {
+        if api_of(frame) == Some(ApiKey::SaslHandshake)
+            && connection.principal.strip_prefix("User:") == Some(ANONYMOUS)
+            && self
+                .authentication
+                .listeners
+                .contains_key(&*connection.listener)
+            && self.authorizer.requires_login(&self.image())
+        {
+            connection.authentication.begin();
+        }
+    }
+
+    /// Returns the reason to close a connection whose password was changed or deleted.
+    pub(crate) fn outdated_login(&self, connection: &ConnectionContext) -> Option<String> {
+        if !connection.authentication.is_needed() || self.authorizer.policy().allows_outdated_logins
+        {
+            return None;
+        }
+        let users = self.users();
+        let conversation = self.authentication.conversation(connection.id);
+        let conversation = conversation.lock();
+        let user = conversation.outdated_user(&users)?;
+        Some(format!(
+            "the password of {user} was changed or deleted after its login"
+        ))
+    }
+
     /// Checks a frame by its first bytes, before it is decoded.
     pub(crate) fn before_decoding<'a>(
         &'a self,
@@ -141,9 +171,7 @@ impl Broker {
             let verdict = self.decide(connection, &conversation, &SaslRequest::Authenticate(frame));
             return Some(self.respond(connection, verdict, &ResponseEncoding::Bare));
         }
-        let api = frame
-            .first_chunk()
-            .and_then(|key| ApiKey::try_from(i16::from_be_bytes(*key)).ok());
+        let api = api_of(frame);
         let login_apis = [
             ApiKey::ApiVersions,
             ApiKey::SaslHandshake,
@@ -184,13 +212,27 @@ impl Broker {
         match self.decide(connection, &conversation, &sasl_request) {
             // The handlers of SASL requests report that authentication was not needed.
             Verdict::Pass | Verdict::AlreadyAuthenticated => {
-                Admission::Proceed(conversation.lock().user().cloned())
+                match self.outdated_login(connection) {
+                    Some(reason) => {
+                        Admission::Answer(futures::future::ready(Answer::Close(reason)).boxed())
+                    }
+                    None => Admission::Proceed(conversation.lock().user().cloned()),
+                }
             }
             verdict => Admission::Answer(self.respond(
                 connection,
                 verdict,
                 &ResponseEncoding::Request(request),
             )),
+        }
+    }
+
+    fn users(&self) -> Lookup<'_> {
+        Lookup {
+            initial_users: self.authorizer.initial_users(),
+            tokens: self.authentication.tokens.as_deref(),
+            clock: &*self.runtime.clock,
+            image: self.image(),
         }
     }
 
@@ -207,12 +249,7 @@ impl Broker {
             ));
         };
         let now_ms = u64::try_from(self.runtime.clock.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let users = Lookup {
-            initial_users: self.authorizer.initial_users(),
-            tokens: self.authentication.tokens.as_deref(),
-            clock: &*self.runtime.clock,
-            image: self.image(),
-        };
+        let users = self.users();
         let verdict = conversation
             .lock()
             .handle(sasl_request, now_ms, rules, &users);
@@ -366,6 +403,11 @@ impl ResponseEncoding<'_> {
             }
         }
     }
+}
+
+fn api_of(frame: &Bytes) -> Option<ApiKey> {
+    let key = frame.first_chunk::<2>()?;
+    ApiKey::try_from(i16::from_be_bytes(*key)).ok()
 }
 
 /// Returns a random nonce of printable characters without commas, as SCRAM requires.

@@ -42,7 +42,8 @@ impl Broker {
             ApiKey::Produce | ApiKey::Fetch => self.authorizer.is_enforced(image),
             _ => self.authorizer.is_available(image) || image.has_users(),
         };
-        let applies = applies && &*connection.listener != CLUSTER_LISTENER;
+        let applies = &*connection.listener != CLUSTER_LISTENER
+            && (applies || !self.authorizer.is_unlimited(image, user));
         Access {
             permissions: applies.then(|| Box::new(self.permissions(image, connection, user))),
             api,

@@ -264,6 +264,7 @@ impl Handler for Service {
         broker.wait_while_muted(connection.id).await;
         let started = broker.runtime.clock.elapsed();
         let bytes = frame.bytes.len();
+        broker.offer_login(connection, &frame.bytes);
         if connection.authentication.is_needed()
             && let Some(answer) = broker.before_decoding(connection, &frame.bytes)
         {
@@ -290,12 +291,7 @@ impl Handler for Service {
         } else {
             None
         };
-        let user = user.as_deref().unwrap_or_else(|| {
-            connection
-                .principal
-                .strip_prefix("User:")
-                .unwrap_or(&connection.principal)
-        });
+        let user = user.as_deref().unwrap_or_else(|| user_of(connection));
         let client_id = request.client_id.as_deref().unwrap_or_default();
         let client = Client {
             user,
@@ -320,6 +316,12 @@ impl Handler for Service {
         let (mut reply, throttle) = broker
             .dispatch_throttled(&call, &image, request.body, bytes)
             .await;
+        // A fetch can have waited for records that were written after a change of the password.
+        if matches!(reply, Reply::Fetched(_) | Reply::ShareFetched(_))
+            && let Some(reason) = broker.outdated_login(connection)
+        {
+            return Answer::Close(reason);
+        }
         if !throttle.is_zero() {
             broker
                 .quotas
@@ -363,6 +365,12 @@ impl Handler for Service {
             self.0.authentication.forget(connection.id);
         }
     }
+}
+
+/// Returns the user of a connection without SASL.
+fn user_of(connection: &ConnectionContext) -> &str {
+    let principal = &*connection.principal;
+    principal.strip_prefix("User:").unwrap_or(principal)
 }
 
 fn encode_reply(reply: Reply, version: i16, correlation_id: i32) -> Answer {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Authentication state of a connection.
 #[derive(Debug, Default)]
 pub struct Authentication {
-    is_needed: bool,
+    is_needed: AtomicBool,
     is_done: AtomicBool,
 }
 
@@ -19,21 +19,26 @@ impl Authentication {
     #[must_use]
     pub const fn needed() -> Self {
         Self {
-            is_needed: true,
+            is_needed: AtomicBool::new(true),
             is_done: AtomicBool::new(false),
         }
     }
 
     /// Returns whether the handler must authenticate the peer.
     #[must_use]
-    pub const fn is_needed(&self) -> bool {
-        self.is_needed
+    pub fn is_needed(&self) -> bool {
+        self.is_needed.load(Ordering::Relaxed)
+    }
+
+    /// Makes authentication necessary for a peer that has begun it of its own accord.
+    pub fn begin(&self) {
+        self.is_needed.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether the peer is authenticated or needs no authentication.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        !self.is_needed || self.is_done.load(Ordering::Relaxed)
+        !self.is_needed() || self.is_done.load(Ordering::Relaxed)
     }
 
     /// Marks the peer as authenticated, which lifts the frame size limit of unauthenticated peers.

@@ -254,6 +254,7 @@ fn the_use_of_a_revoked_token_names_the_token_of_the_revocation() {
 
 #[test]
 fn every_way_to_destroy_data_has_an_event() {
-    let node = Node::start(&[]);
+    // The script creates a user, and sends Kafka's requests without a login.
+    let node = Node::start(&["allow.anonymous.clients=true"]);
     node.check_with("destructions.py", &[&node.postgres]);
 }

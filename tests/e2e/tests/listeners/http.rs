@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Curl(String, Vec<String>);
 
 impl Curl {
-    fn new(node: &Node, options: &[&str]) -> Self {
+    pub fn new(node: &Node, options: &[&str]) -> Self {
         Self(
             format!("http://{}", node.http),
             options.iter().map(|word| (*word).to_owned()).collect(),
@@ -398,7 +398,13 @@ fn sessions_survive_a_restart_and_end_with_their_credentials() {
     root.expect(200, r#"PATCH /v1/users/ann {"password": "another one"}"#);
     browser.expect(401, "GET /v1/topics");
     Curl::user(&node, "ann").expect(401, "GET /v1/topics");
+    program.expect(401, "GET /v1/topics");
 
+    let token = root.json(201, r#"POST /v1/tokens {"name": "ci", "user": "ann"}"#);
+    let program = Curl::new(
+        &node,
+        &["--oauth2-bearer", token["token"].as_str().unwrap()],
+    );
     let mut tail = program
         .command("GET /v1/topics/t/records?follow=true")
         .stdout(Stdio::piped())

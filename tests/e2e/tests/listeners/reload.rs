@@ -5,8 +5,9 @@ use super::{Keys, TIMEOUT};
 use crate::pod::mount;
 use millstream_e2e::{Cluster, Node, binary, eventually};
 use serde_json::json;
+use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 const OFTEN: &str = "ssl.reload.interval.ms=50";
 const ROOT: &str = "root:root-password\n";
@@ -73,6 +74,83 @@ fn last_good_file_of_users_applies_on_all_listeners() {
     replace_users(&node, secret, ROOT);
     assert_eq!(logins(&node, "ann", "new"), [false; 3]);
     assert!(!problems().contains("users_file"));
+}
+
+#[test]
+fn a_node_with_users_requires_them_on_its_local_listener() {
+    let node = Node::start(&["sasl.users=root:root-password"]);
+    node.ok(&["topic", "create", "t"]);
+    for command in ["topic consume t", "topic create u", "topic delete t"] {
+        let mut anonymous = Command::new(binary());
+        anonymous.args(command.split(' '));
+        let output = anonymous.args(["--brokers", &node.kafka]).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("lacks the permission"), "{command}: {error}");
+    }
+    node.ok(&["topic", "delete", "t", "--brokers", &node.kafka]);
+}
+
+/// The tests of the broker's handlers have the connections of Kafka.
+#[test]
+fn no_session_or_token_outlives_its_password() {
+    let secret = tempfile::tempdir().unwrap();
+    let secret = secret.path();
+    let mut node = Node::start(&[OFTEN, &users_option(secret)]);
+    let root = Curl::user(&node, "root");
+    replace_users(&node, secret, &format!("{ROOT}ann:in-the-file"));
+    for (password, change) in [
+        ("in-the-file", None),
+        (
+            "newer",
+            Some((200, r#"PATCH /v1/users/ann {"password": "the-stored"}"#)),
+        ),
+        (
+            "the-stored",
+            Some((200, r#"PATCH /v1/users/ann {"password": "the-last"}"#)),
+        ),
+        ("the-last", Some((204, "DELETE /v1/users/ann"))),
+    ] {
+        let login = json!({"user": "ann", "password": password, "bearer": true});
+        let session = Curl::new(&node, &[]).json(200, &format!("POST /v1/session {login}"));
+        let token = root.json(201, r#"POST /v1/tokens {"name": "ci", "user": "ann"}"#);
+        let bearers = [session, token]
+            .map(|one| Curl::new(&node, &["--oauth2-bearer", one["token"].as_str().unwrap()]));
+        if change.is_none() {
+            node.kill_and_restart();
+        }
+        for bearer in &bearers {
+            bearer.expect(200, "GET /v1/topics");
+        }
+        let mut psql = Command::new("psql")
+            .args([
+                "-XAtw",
+                &format!("postgresql://ann:{password}@{}/any", node.postgres),
+            ])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut input = psql.stdin.take().unwrap();
+        let mut rows = BufReader::new(psql.stdout.take().unwrap()).lines();
+        writeln!(input, "SELECT 1;").unwrap();
+        assert_eq!(rows.next().unwrap().unwrap(), "1");
+
+        match change {
+            None => replace_users(&node, secret, &format!("{ROOT}ann:newer")),
+            Some((status, request)) => drop(root.expect(status, request)),
+        }
+        for bearer in &bearers {
+            bearer.expect(401, "GET /v1/topics");
+        }
+        writeln!(input, "SELECT 2;").unwrap();
+        drop(input);
+        assert!(rows.next().is_none(), "{password}");
+        psql.wait().unwrap();
+        if password == "newer" {
+            // A user of the file can't be deleted.
+            replace_users(&node, secret, ROOT);
+        }
+    }
 }
 
 #[test]

@@ -121,6 +121,8 @@ const STEPS: &[(&str, &str, &str)] = &[
     ),
     ("topic create a-1 --replicas 1", "", "created"),
     ("!topic create b-1", "", "lacks the permission create"),
+    // The new password has ended the first token with this name.
+    ("token create ci", "", "mst_"),
     ("token list -o csv", "", "ci,ann,"),
     ("token delete ci", "", "deleted"),
     ("profile logout", "", "ann: deleted"),

@@ -69,9 +69,14 @@ const STEPS: &[(&str, &str, &str)] = &[
     ("!topic list --brokers SSL --ca-file @", "", "--certificate"),
     ("!topic list --brokers OPEN --ca-file @", "", "remove --tls"),
     (
-        "!topic list --brokers OPEN --user root",
+        "!topic list --brokers SSL --ca-file @ --certificate @ --user root",
         "secret",
         "has no logins",
+    ),
+    (
+        "topic create logged-in --brokers OPEN --user root",
+        "secret",
+        "created",
     ),
     ("!topic list --brokers HTTP", "", "it speaks HTTP"),
     (

@@ -39,7 +39,7 @@ enum Verb {
         #[command(flatten)]
         user: UserWithRole,
         /// Read a new password from the terminal or from standard input. It ends the user's
-        /// sessions.
+        /// connections, sessions and tokens.
         #[arg(long, required_unless_present = "role")]
         password: bool,
     },
@@ -49,7 +49,7 @@ enum Verb {
         name: String,
     },
     /// Change your own password. The old and the new one are read from the terminal, or as two lines
-    /// from standard input. It ends your sessions.
+    /// from standard input. It ends your connections, sessions and tokens.
     Password,
 }
 
@@ -57,8 +57,9 @@ enum Verb {
 struct UserWithRole {
     /// The name of the user.
     name: String,
-    /// The role. With none, the rights come from ACLs. After the cluster's first role or ACL,
-    /// clients that have neither are refused.
+    /// The role. read-only consumes in the groups whose names begin with the user's. With none, the
+    /// rights come from ACLs. After the cluster's first role or ACL, clients that have neither are
+    /// refused.
     #[arg(long, value_parser = ["read-only", "write", "admin", "none"])]
     role: Option<String>,
 }

@@ -87,8 +87,10 @@ impl NodeUsers {
         let current = self.current.clone();
         let replacing = async move { current.replace(&users) };
         if self.runtime.compute.run(replacing).await.is_ok() {
-            tracing::info!("the users were reloaded; new logins use them");
+            tracing::info!("the users were reloaded");
         }
+        // Idle sessions and running queries check their logins at each change of the metadata.
+        self.store(self.current.names()).await;
     }
 
     /// Returns whether the metadata has these names for this node.
@@ -99,11 +101,12 @@ impl NodeUsers {
             .image()
             .access()
             .lists_initial_users(broker, &users);
-        is_stored
-            || self
-                .quorum
-                .ask(SetInitialUsers { broker, users })
-                .await
-                .is_ok()
+        is_stored || self.store(users).await
+    }
+
+    async fn store(&self, users: BTreeSet<String>) -> bool {
+        let broker = self.quorum.node_id();
+        let request = SetInitialUsers { broker, users };
+        self.quorum.ask(request).await.is_ok()
     }
 }

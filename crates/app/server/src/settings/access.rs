@@ -16,7 +16,9 @@ const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Standard
 const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
 pub(super) const ACCESS_CONFIGS: &[ConfigDef] = &[
+    ConfigDef::new("allow.anonymous.clients", Boolean, "false", "Gives Kafka clients without a login all rights although the node has users, until the first role or ACL, as in Kafka."),
     ConfigDef::new("allow.everyone.if.no.acl.found", Boolean, "false", "Allows users without a role everything on resources that have no ACL."),
+    ConfigDef::new("allow.outdated.logins", Boolean, "false", "Keeps Kafka connections open after their password was changed or their user was deleted, as in Kafka."),
     ConfigDef::new("audit.log.enable", Boolean, "true", "Writes changes and refusals to the topic __millstream_audit, if the node has users or permissions."),
     ConfigDef::new("audit.log.retention.bytes", Long, "1073741824", "Size in bytes above which the oldest audit events are deleted. -1 is unlimited.").min(-1),
     ConfigDef::new("audit.log.retention.ms", Long, "7776000000", "Audit events are deleted after this many milliseconds. -1 is unlimited.").min(-1),
@@ -78,13 +80,13 @@ pub(super) fn read(
     let ms = values.number("audit.log.retention.ms")?;
     let bytes = values.number("audit.log.retention.bytes")?;
     Ok(AccessSettings {
-        policy: policy(values)?,
+        policy: policy(values, has_provider)?,
         audit: (values.text("audit.log.enable") == "true").then_some(AuditRetention { ms, bytes }),
         provider: has_provider.then(|| provider(values)).transpose()?,
     })
 }
 
-fn policy(values: &Values<'_>) -> Result<Policy, SettingsError> {
+fn policy(values: &Values<'_>, has_provider: bool) -> Result<Policy, SettingsError> {
     let has_authorizer = match values.text("authorizer.class.name") {
         "" => false,
         STANDARD_AUTHORIZER => true,
@@ -113,6 +115,9 @@ fn policy(values: &Values<'_>) -> Result<Policy, SettingsError> {
         super_users: super_users
             .ok_or_else(|| invalid(values, "super.users", "User:NAME, separated by semicolons"))?,
         allows_without_acl: values.text("allow.everyone.if.no.acl.found") == "true",
+        has_provider,
+        allows_anonymous: values.text("allow.anonymous.clients") == "true",
+        allows_outdated_logins: values.text("allow.outdated.logins") == "true",
     })
 }
 

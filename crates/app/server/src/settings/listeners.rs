@@ -61,6 +61,8 @@ pub struct KafkaListener {
     pub connections: ListenerLimits,
     /// SASL rules, if clients must authenticate.
     pub sasl: Option<Rules>,
+    /// SASL rules of every protocol. Without `sasl` they apply to clients that choose to log in.
+    pub offered_sasl: Option<Rules>,
 }
 
 impl KafkaListener {
@@ -105,6 +107,7 @@ pub(super) fn read(values: &Values<'_>) -> Result<Vec<KafkaListener>, SettingsEr
         let tls = matches!(protocol, Protocol::Ssl | Protocol::SaslSsl)
             .then(|| tls(values, &name))
             .transpose()?;
+        let offered_sasl = sasl(values, &name).ok();
         let sasl = matches!(protocol, Protocol::SaslPlaintext | Protocol::SaslSsl)
             .then(|| sasl(values, &name))
             .transpose()?;
@@ -116,6 +119,7 @@ pub(super) fn read(values: &Values<'_>) -> Result<Vec<KafkaListener>, SettingsEr
             tls,
             connections,
             sasl,
+            offered_sasl,
             name,
         });
     }

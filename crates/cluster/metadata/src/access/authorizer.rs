@@ -18,6 +18,12 @@ pub struct Policy {
     pub super_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub allows_without_acl: bool,
+    /// Set if an identity provider has users for the node.
+    pub has_provider: bool,
+    /// `allow.anonymous.clients`.
+    pub allows_anonymous: bool,
+    /// `allow.outdated.logins`.
+    pub allows_outdated_logins: bool,
 }
 
 impl Policy {
@@ -69,6 +75,31 @@ impl Authorizer {
     #[must_use]
     pub fn is_enforced(&self, image: &Image) -> bool {
         self.policy.is_explicit() || image.access().is_enforced
+    }
+
+    #[must_use]
+    pub fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// Returns whether the node has users, and so gives a client without a login only the rights
+    /// that were granted to [`ANONYMOUS`].
+    #[must_use]
+    pub fn requires_login(&self, image: &Image) -> bool {
+        !self.policy.allows_anonymous
+            && (self.policy.has_provider
+                || !image.scram_credentials().is_empty()
+                || !self.initial_users.is_empty())
+    }
+
+    /// Returns whether the user has all rights: as a super user, or because permissions are not
+    /// enforced yet.
+    #[must_use]
+    pub fn is_unlimited(&self, image: &Image, user: &str) -> bool {
+        if self.is_enforced(image) {
+            return self.policy.super_users.contains(user);
+        }
+        user != ANONYMOUS || !self.requires_login(image)
     }
 
     /// Returns whether the node accepts roles and ACLs.
@@ -144,10 +175,6 @@ impl Authorizer {
         let mut acls = image.access().acls();
         acls.find(|acl| removed.matches(acl) && !has_substitute(acl))
             .cloned()
-    }
-
-    fn is_unlimited(&self, image: &Image, user: &str) -> bool {
-        !self.is_enforced(image) || self.policy.super_users.contains(user)
     }
 }
 

@@ -4,6 +4,7 @@ use super::{Acl, AclFilter, CLUSTER_NAME, ResourceType, Role, Token, WILDCARD};
 use crate::{Decision, Error, Image, Record};
 use millstream_sasl::Scram;
 use millstream_types::BrokerId;
+use millstream_upgrade::LEVEL_OF_SAFE_DEFAULTS;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -129,7 +130,10 @@ pub(crate) fn delete_acls(
 pub(crate) fn set_role(image: &Image, request: &SetRole) -> Result<Decision<()>, Error> {
     check_name("user name", &request.user)?;
     let before = image.access().role(&request.user);
-    if before == request.role {
+    let has_own_groups =
+        request.role == Some(Role::ReadOnly) && image.feature_level() >= LEVEL_OF_SAFE_DEFAULTS;
+    let narrows = has_own_groups && image.access().reads_any_group(&request.user);
+    if before == request.role && !narrows {
         return Ok(Decision::unchanged(()));
     }
     check_count(
@@ -140,6 +144,7 @@ pub(crate) fn set_role(image: &Image, request: &SetRole) -> Result<Decision<()>,
     let record = Record::Role {
         user: request.user.clone(),
         role: request.role,
+        has_own_groups,
     };
     Ok(Decision::new(
         enforce(image).into_iter().chain([record]).collect(),
@@ -208,6 +213,7 @@ pub(crate) fn delete_user(image: &Image, DeleteUser { user }: &DeleteUser) -> De
     let role = image.access().role(user).map(|_| Record::Role {
         user: user.clone(),
         role: None,
+        has_own_groups: false,
     });
     let tokens = image
         .access()
@@ -217,20 +223,18 @@ pub(crate) fn delete_user(image: &Image, DeleteUser { user }: &DeleteUser) -> De
     deletion(credentials.chain(role).chain(tokens).collect())
 }
 
-/// Removes the tokens that a credential change revokes: the user's sessions, and all its tokens
-/// when its last credential is deleted.
+/// Removes the sessions and tokens of a user whose credential changes, because anyone who knew the
+/// old password could have created them.
 pub(crate) fn revocations(image: &Image, change: &Record) -> Vec<Record> {
-    let (user, is_last) = match change {
-        Record::UserScramCredential(record) => (&record.user, false),
-        Record::RemoveUserScramCredential { user, .. } => {
-            (user, mechanisms(image, user).count() == 1)
-        }
+    let user = match change {
+        Record::UserScramCredential(record) => &record.user,
+        Record::RemoveUserScramCredential { user, .. } => user,
         _ => return Vec::new(),
     };
     image
         .access()
         .tokens()
-        .filter(|token| token.user == *user && (token.is_session || is_last))
+        .filter(|token| token.user == *user)
         .map(removal)
         .collect()
 }

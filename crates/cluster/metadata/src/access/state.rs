@@ -19,8 +19,12 @@ pub struct Token {
     pub sha256: String,
     pub created_ms: i64,
     pub expires_ms: Option<i64>,
-    /// Set for a login to the console. It ends when the user's password changes.
+    /// Set for a login to the console.
     pub is_session: bool,
+    /// Binds the token to a password in the options of the nodes, which changes without a record.
+    /// The token is valid only while that password gives the same stamp.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_stamp: Option<String>,
 }
 
 impl Token {
@@ -48,7 +52,8 @@ pub struct AccessState {
     acls: AclIndex,
     /// The same ACLs by user, so that a check does not read those of other users.
     acls_by_user: Map<Arc<str>, AclIndex>,
-    roles: Map<Arc<str>, Role>,
+    /// Roles by user, each with the `has_own_groups` of its record.
+    roles: Map<Arc<str>, (Role, bool)>,
     /// Tokens by the hash of their secret.
     tokens: Map<Arc<str>, Arc<Token>>,
     /// Names of the initial users of each registered node that has any.
@@ -104,13 +109,21 @@ impl AccessState {
 
     /// Stored roles, sorted by user.
     pub fn roles(&self) -> impl Iterator<Item = (&str, Role)> {
-        self.roles.iter().map(|(user, role)| (&**user, *role))
+        self.roles.iter().map(|(user, (role, _))| (&**user, *role))
     }
 
     /// Stored role of a user.
     #[must_use]
     pub fn role(&self, user: &str) -> Option<Role> {
-        self.roles.get(user).copied()
+        self.roles.get(user).map(|(role, _)| *role)
+    }
+
+    /// Returns whether the user's role, or else that of `*`, is a `read-only` of an earlier release,
+    /// which consumes in every group.
+    #[must_use]
+    pub fn reads_any_group(&self, user: &str) -> bool {
+        let stored = self.roles.get(user).or_else(|| self.roles.get(WILDCARD));
+        stored == Some(&(Role::ReadOnly, false))
     }
 
     /// All tokens, including expired ones that are not removed yet.
@@ -195,9 +208,9 @@ impl AccessState {
         }
     }
 
-    pub(crate) fn set_role(&mut self, user: &str, role: Option<Role>) {
+    pub(crate) fn set_role(&mut self, user: &str, role: Option<Role>, has_own_groups: bool) {
         match role {
-            Some(role) => self.roles.insert(user.into(), role),
+            Some(role) => self.roles.insert(user.into(), (role, has_own_groups)),
             None => self.roles.remove(user),
         };
     }
@@ -214,9 +227,11 @@ impl AccessState {
     /// Records that create this state from an empty one.
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
         let enforced = self.is_enforced.then_some(Record::EnforcePermissions {});
-        let roles = self.roles().map(|(user, role)| Record::Role {
-            user: user.to_owned(),
-            role: Some(role),
+        let roles = self.roles.iter();
+        let roles = roles.map(|(user, (role, has_own_groups))| Record::Role {
+            user: user.to_string(),
+            role: Some(*role),
+            has_own_groups: *has_own_groups,
         });
         let acls = self.acls().cloned().map(Record::Acl);
         let tokens = self.tokens().cloned().map(Record::Token);

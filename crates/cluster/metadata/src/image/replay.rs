@@ -27,7 +27,11 @@ impl Image {
             Record::Cluster {
                 cluster_id,
                 feature_level,
-            } => self.cluster = Some((*cluster_id, *feature_level)),
+            } => {
+                self.cluster = Some((*cluster_id, *feature_level));
+                // The retention of tiered topics depends on the level.
+                self.resolve_topics()?;
+            }
             Record::Controller { epoch } => {
                 self.controller_epoch = self.controller_epoch.max(*epoch)
             }
@@ -141,7 +145,11 @@ impl Image {
             Record::EnforcePermissions {} => self.access.is_enforced = true,
             Record::Acl(acl) => self.access.set_acl(acl, true),
             Record::RemoveAcl(acl) => self.access.set_acl(acl, false),
-            Record::Role { user, role } => self.access.set_role(user, *role),
+            Record::Role {
+                user,
+                role,
+                has_own_groups,
+            } => self.access.set_role(user, *role, *has_own_groups),
             Record::Token(token) => self.access.add_token(token),
             Record::RemoveToken { sha256 } => self.access.remove_token(sha256),
             Record::InitialUsers { broker, users } => self.access.set_initial_users(*broker, users),

@@ -65,6 +65,7 @@ fn token(name: &str, created_ms: i64, is_session: bool) -> CreateToken {
         created_ms,
         expires_ms,
         is_session,
+        password_stamp: None,
     })
 }
 
@@ -156,6 +157,50 @@ fn dead_letters_of_share_groups_need_read_on_their_origin() {
         let nested = default_of(&letters);
         assert!(may_read || !ann.allows(Read, Resource::topic(&nested)));
     }
+}
+
+#[test]
+fn read_only_has_its_own_groups_unless_an_earlier_release_gave_it() {
+    let image = &mut Image::default();
+    let stored = r#"[{"enforce-permissions.1":{}},{"role.1":{"user":"old","role":"read-only"}}]"#;
+    image
+        .replay_all(&decode(stored.as_bytes()).unwrap())
+        .unwrap();
+    assert_eq!(
+        encode(&Vec::from_iter(image.access().records())),
+        stored.as_bytes()
+    );
+    let level = crate::Record::Cluster {
+        cluster_id: millstream_types::ClusterId(uuid::Uuid::from_u128(1)),
+        feature_level: crate::features::LEVEL_SUPPORTED,
+    };
+    image.replay(&level).unwrap();
+    run(image, role("ann", Role::ReadOnly));
+    run(image, role("*", Role::ReadOnly));
+    let shared = Acl {
+        resource_type: ResourceType::Group,
+        operation: Read,
+        ..writing(Permission::Allow, PatternType::Literal, "shared")
+    };
+    run(image, CreateAcls(vec![shared]));
+    let reads = |image: &Image, user: &str, group: &str| {
+        let permissions = of(&Policy::default(), image, user);
+        assert!(permissions.allows(Describe, Resource::group(group)));
+        permissions.allows(Read, Resource::group(group))
+    };
+    for (user, group, is_allowed) in [
+        ("ann", "ann", true),
+        ("ann", "ann-reports", true),
+        ("ann", "shared", true),
+        ("ann", "billing", false),
+        ("bob", "bob.1", true),
+        ("bob", "shared", false),
+        ("old", "billing", true),
+    ] {
+        assert_eq!(reads(image, user, group), is_allowed, "{user} {group}");
+    }
+    run(image, role("old", Role::ReadOnly));
+    assert!(!reads(image, "old", "billing"));
 }
 
 #[test]
@@ -253,7 +298,7 @@ fn sessions_expire_and_the_oldest_makes_room() {
 }
 
 #[test]
-fn a_new_password_ends_sessions_and_a_deleted_one_all_tokens() {
+fn a_new_or_deleted_password_ends_all_tokens() {
     let image = &mut Image::default();
     run(image, token("session", 0, true));
     run(image, token("machine", 0, false));
@@ -271,14 +316,8 @@ fn a_new_password_ends_sessions_and_a_deleted_one_all_tokens() {
             upsertions: vec![new],
         },
     );
-    assert_eq!(
-        image
-            .access()
-            .tokens()
-            .map(|token| &*token.name)
-            .collect::<Vec<_>>(),
-        ["machine"]
-    );
+    assert_eq!(image.access().tokens().count(), 0);
+    run(image, token("machine", 0, false));
     let deletions = vec![Deletion {
         user: "ann".into(),
         mechanism: 1,

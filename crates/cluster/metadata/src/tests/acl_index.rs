@@ -104,7 +104,7 @@ proptest! {
         allows_without_acl: bool,
     ) {
         let mut image = Image::default();
-        image.replay(&Record::Role { user: "ann".into(), role }).unwrap();
+        image.replay(&Record::Role { user: "ann".into(), role, has_own_groups: false }).unwrap();
         let role = role.map(|_| of_ann(&image, false));
         let added = std::collections::BTreeMap::from_iter(added);
         for acl in added.keys() {

@@ -1,5 +1,5 @@
 //! SaslHandshake and SaslAuthenticate from clients that do not need them, because their listener
-//! requires no authentication or they are already authenticated. All other SASL requests are
+//! offers no authentication or they are already authenticated. All other SASL requests are
 //! handled before dispatch, in `authentication.rs`.
 
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};

@@ -1,6 +1,7 @@
 //! Tests of authentication: requests before it, success, failure, and session expiry.
 
-use crate::node::{Node, connection, whole};
+use crate::fetching::fetch;
+use crate::node::{Node, batch, code, connection, produce, whole};
 use bytes::Bytes;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -13,7 +14,7 @@ use kafka_protocol::messages::{
     SaslHandshakeRequest,
 };
 use millstream_broker::Sasl;
-use millstream_net::{Answer, Frame, Handler};
+use millstream_net::{Answer, ConnectionContext, Frame, Handler};
 use millstream_protocol::{ResponseError, StrBytes, decode_response};
 use millstream_sasl::{Mechanism, Rules, Scram};
 use std::time::Duration;
@@ -40,6 +41,12 @@ fn handshake(mechanism: &'static str) -> SaslHandshakeRequest {
 
 fn token(token: &'static [u8]) -> SaslAuthenticateRequest {
     SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(token))
+}
+
+async fn log_in(node: &Node, context: &ConnectionContext) {
+    node.ask_on(context, 1, &handshake("PLAIN")).await;
+    let answer = node.ask_on(context, 2, &token(VALID_TOKEN)).await;
+    assert_eq!(answer.error_code, 0);
 }
 
 /// Decodes the last response before the connection closes.
@@ -238,12 +245,59 @@ async fn a_stored_credential_replaces_the_initial_password() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn credentials_are_altered_and_described_by_kafkas_codes() {
+async fn a_listener_without_sasl_serves_only_clients_that_log_in() {
+    let node = node(None).await;
+    log_in(&node, &node.context).await;
+    node.topic("t", 1, &[]).await;
+    let local = connection(2, false);
+    let request = produce("t", 0, Some(batch(&["a"])), -1);
+    let refused = ResponseError::TopicAuthorizationFailed.code();
+    assert_eq!(code(&node.ask_on(&local, 9, &request).await), refused);
+    let fetched = node.ask_on(&local, 12, &fetch(&[(0, 0)])).await;
+    assert_eq!(fetched.responses[0].partitions[0].error_code, refused);
+    log_in(&node, &local).await;
+    assert_eq!(code(&node.ask_on(&local, 9, &request).await), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_stored_user_ends_anonymous_access() {
     let node = Node::start().await;
+    node.topic("t", 1, &[]).await;
+    alter_credentials(&node, vec![upsertion("ann", 1, 4_096)], Vec::new()).await;
+    let request = produce("t", 0, Some(batch(&["a"])), -1);
+    let refused = ResponseError::TopicAuthorizationFailed.code();
+    assert_eq!(code(&node.ask(9, &request).await), refused);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_password_closes_idle_and_waiting_connections() {
+    let node = node(None).await;
+    let waiting = connection(2, true);
+    log_in(&node, &node.context).await;
+    log_in(&node, &waiting).await;
+    node.topic("t", 1, &[]).await;
+    let request = fetch(&[(0, 0)]).with_max_wait_ms(5_000);
+    let change = async {
+        node.runtime.clock.sleep(Duration::from_secs(1)).await;
+        alter_credentials(&node, vec![upsertion("alice", 1, 4_096)], Vec::new()).await
+    };
+    let (fetched, _) = tokio::join!(node.send_on(&waiting, 12, &request), change);
+    for answer in [fetched, node.send(9, &MetadataRequest::default()).await] {
+        let Answer::Close(reason) = answer else {
+            panic!("{answer:?}")
+        };
+        assert!(reason.contains("password of alice was changed"), "{reason}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_are_altered_and_described_by_kafkas_codes() {
+    let node = node(None).await;
+    log_in(&node, &node.context).await;
     let alter = async |upsertions, deletions| alter_credentials(&node, upsertions, deletions).await;
     let done = alter(
         vec![
-            upsertion("alice", 1, 8_192),
+            upsertion("ann", 1, 8_192),
             upsertion("bob", 2, 4_095),
             upsertion("carol", 7, 4_096),
             upsertion("dave", 1, 4_096),
@@ -253,20 +307,20 @@ async fn credentials_are_altered_and_described_by_kafkas_codes() {
     )
     .await;
     let expected = [
-        ("alice", 0),
+        ("ann", 0),
         ("bob", ResponseError::UnacceptableCredential.code()),
         ("carol", ResponseError::UnsupportedSaslMechanism.code()),
         ("dave", ResponseError::DuplicateResource.code()),
     ];
     assert_eq!(done, expected.map(|(user, code)| (user.to_owned(), code)));
     let describe = async |users: Option<&[&'static str]>| describe_credentials(&node, users).await;
-    let alice = ("alice".to_owned(), 0, vec![(1, 8_192)]);
-    assert_eq!(describe(None).await, std::slice::from_ref(&alice));
+    let ann = ("ann".to_owned(), 0, vec![(1, 8_192)]);
+    assert_eq!(describe(None).await, std::slice::from_ref(&ann));
     let none = |user: &str, code: ResponseError| (user.to_owned(), code.code(), Vec::new());
     assert_eq!(
-        describe(Some(&["alice", "bob", "carol", "carol"])).await,
+        describe(Some(&["ann", "bob", "carol", "carol"])).await,
         [
-            alice,
+            ann,
             none("bob", ResponseError::ResourceNotFound),
             none("carol", ResponseError::DuplicateResource)
         ]
@@ -274,17 +328,17 @@ async fn credentials_are_altered_and_described_by_kafkas_codes() {
     let deletion = |mechanism| {
         vec![
             ScramCredentialDeletion::default()
-                .with_name("alice".into())
+                .with_name("ann".into())
                 .with_mechanism(mechanism),
         ]
     };
     assert_eq!(
         alter(Vec::new(), deletion(2)).await,
-        [("alice".to_owned(), ResponseError::ResourceNotFound.code())]
+        [("ann".to_owned(), ResponseError::ResourceNotFound.code())]
     );
     assert_eq!(
         alter(Vec::new(), deletion(1)).await,
-        [("alice".to_owned(), 0)]
+        [("ann".to_owned(), 0)]
     );
     assert_eq!(describe(None).await, []);
 }

@@ -51,7 +51,7 @@ pub struct Node {
     pub coordinator: Coordinator,
     pub service: Service,
     pub metrics: Metrics,
-    context: ConnectionContext,
+    pub context: ConnectionContext,
 }
 
 impl Node {

@@ -87,7 +87,7 @@ async fn list(
             .image()
             .access()
             .tokens()
-            .filter(|token| may_manage(&caller, token))
+            .filter(|token| may_manage(&caller, token) && !node.access.is_outdated(token))
             .map(row)
             .collect(),
     )

@@ -28,7 +28,7 @@ const NAME_BYTES_MAX: usize = 255;
 const PASSWORD_BYTES: RangeInclusive<usize> = 8..=1_024;
 
 pub fn routes() -> Api {
-    let row = json!({"name": "ann", "role": null, "has_password": true, "in_options": false});
+    let row = json!({"name": "ann", "role": null, "has_password": true, "in_options": false, "reads_any_group": false});
     let doc = |summary| {
         RouteDoc::new(summary)
             .unaudited()
@@ -39,13 +39,14 @@ pub fn routes() -> Api {
         "Delete a user's password, role, sessions, tokens and Allow ACLs. Deny ACLs remain.",
     )
     .status(204);
-    let password_doc =
-        RouteDoc::new("Change the caller's own password. It ends the caller's sessions.")
-            .needs(Permission::Login)
-            .request::<OwnPassword>(
-                json!({"old_password": "a long secret", "new_password": "a longer secret"}),
-            )
-            .status(204);
+    let password_doc = RouteDoc::new(
+        "Change the caller's own password. It ends the caller's connections, sessions and tokens.",
+    )
+    .needs(Permission::Login)
+    .request::<OwnPassword>(
+        json!({"old_password": "a long secret", "new_password": "a longer secret"}),
+    )
+    .status(204);
     Api::default()
         .get(
             "/v1/users",
@@ -61,7 +62,7 @@ pub fn routes() -> Api {
         .patch(
             "/v1/users/{name}",
             alter,
-            doc("Change the password or role of a user. A new password ends the user's sessions."),
+            doc("Change the password or role of a user. A new password ends the user's connections, sessions and tokens."),
         )
         .delete("/v1/users/{name}", delete, delete_doc)
         .put("/v1/session/password", change_own_password, password_doc)
@@ -84,7 +85,10 @@ struct Change {
 }
 
 fn row(access: &Access, name: &str) -> Value {
-    json!({"name": name, "role": access.role(name),
+    let role = access.role(name);
+    let reads_any_group =
+        role == Some(Role::ReadOnly) && access.image().access().reads_any_group(name);
+    json!({"name": name, "role": role, "reads_any_group": reads_any_group,
         "has_password": access.has_password(name), "in_options": access.is_configured(name)})
 }
 

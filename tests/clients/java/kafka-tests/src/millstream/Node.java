@@ -101,6 +101,8 @@ public final class Node {
         // Kafka's share groups deliver a released record at once, and write no dead letters.
         all.put("group.share.retry.backoff.ms", "0");
         all.put("group.share.dead.letters.enable", "false");
+        // Kafka's tests create users without logging in.
+        all.put("allow.anonymous.clients", "true");
         all.put("listeners", listener + "://127.0.0.1:" + inner);
         all.put("advertised.listeners", listener + "://" + address());
         all.put("listener.security.protocol.map", listener + ":PLAINTEXT");
