@@ -21,6 +21,8 @@ const SYNCS: &str =
     "fsync_after_insert = 1, fsync_part_directory = 1, min_rows_to_fsync_after_merge = 1";
 /// Comment of a column that gets bytes as they are. Other columns get their base64.
 const BYTES: &str = "bytes";
+/// Comment of a column of numbers whose type the sink has chosen. Such a column never rounds.
+const EXACT: &str = "exact";
 /// Names that no field can have: the sink's own, and those that ClickHouse refuses.
 const RESERVED: [&str; 7] = [
     ID,
@@ -76,6 +78,8 @@ struct Column {
     has_numbers: bool,
     /// Set if the column has the comment [`BYTES`], and its field has no other type.
     has_bytes: bool,
+    /// Set if the sink has chosen this type of numbers, and no schema says that they are floats.
+    is_exact: bool,
 }
 
 /// Facts that apply to all rows of an insert.
@@ -84,7 +88,7 @@ pub(crate) struct Batch<'a> {
     pub version: String,
     /// Set if fields without a column are left out.
     pub skips_others: bool,
-    /// Columns that have rounded a value.
+    /// Columns that have dropped digits of a time, and the user's columns that have rounded a number.
     pub rounded: BTreeSet<String>,
 }
 
@@ -148,6 +152,7 @@ impl Table {
         } else {
             CENTURIES
         };
+        let is_own = description.comment.starts_with(OWN);
         let column = |[name, sql_type, default, comment]: [String; 4]| {
             let kind = Type::parse(&sql_type, &times);
             Column {
@@ -155,6 +160,7 @@ impl Table {
                 is_required: default.is_empty() && !matches!(kind, Type::Nullable(_)),
                 has_numbers: false,
                 has_bytes: comment == BYTES,
+                is_exact: (is_own || comment == EXACT) && kind.logical().is_number(),
                 name,
                 sql_type,
                 kind,
@@ -163,7 +169,7 @@ impl Table {
         let columns = Vec::from_iter(description.columns.into_iter().map(column));
         Some(Self {
             id: description.id,
-            is_own: description.comment.starts_with(OWN),
+            is_own,
             name: name.clone(),
             engine: description.engine_full,
             sorting_key: description.sorting_key,
@@ -202,6 +208,7 @@ impl Table {
             _ if !self.is_own || RESERVED.contains(&field.name.as_str()) => return None,
             (ColumnType::Integer(64), ColumnType::Float64)
             | (ColumnType::Date, ColumnType::TimestampTz(_)) => wanted,
+            (ColumnType::Integer(64), ColumnType::Decimal { .. }) if !field.is_declared => wanted,
             _ if may_follow && misreads(&present, &wanted) => field.kind.clone(),
             _ => had_type.and(present.widened(&wanted))?,
         };
@@ -304,6 +311,8 @@ impl Table {
             };
             self.columns[at].has_numbers = field.kind.is_number();
             self.columns[at].has_bytes &= field.kind == ColumnType::Bytes;
+            let is_float = self.columns[at].kind.logical() == ColumnType::Float64;
+            self.columns[at].is_exact &= !(is_float && field.kind == ColumnType::Float64);
             if field.kind == ColumnType::Json {
                 self.columns[at].kind.keep_quotes();
             }
@@ -365,6 +374,7 @@ impl Table {
                 Ok(true) if batch.fields.iter().any(is_key) => {
                     "a key that it need not round".to_owned()
                 }
+                Ok(true) if column.is_exact => "a number that it need not round".to_owned(),
                 Ok(is_rounded) => {
                     batch
                         .rounded
@@ -451,10 +461,10 @@ fn logical_for(field: &RowField) -> ColumnType {
 fn definitions<'a>(fields: impl Iterator<Item = &'a RowField>) -> impl Iterator<Item = String> {
     let fields = fields.filter(|field| !RESERVED.contains(&field.name.as_str()));
     fields.map(|it| {
-        let comment = if it.kind == ColumnType::Bytes {
-            BYTES
-        } else {
-            ""
+        let comment = match &it.kind {
+            ColumnType::Bytes => BYTES,
+            kind if kind.is_number() => EXACT,
+            _ => "",
         };
         format!(
             "{} Nullable({}) COMMENT '{comment}'",
@@ -468,6 +478,21 @@ fn definitions<'a>(fields: impl Iterator<Item = &'a RowField>) -> impl Iterator<
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn only_a_column_of_the_user_rounds_numbers() {
+        for (table, column, sql_type, expected) in [
+            (OWN, "", "Nullable(Decimal(76, 20))", true),
+            (OWN, "", "Nullable(Float64)", true),
+            ("", EXACT, "Nullable(Decimal(10, 2))", true),
+            ("", "", "Decimal(10, 2)", false),
+            (OWN, "", "Nullable(DateTime64(6, 'UTC'))", false),
+        ] {
+            let json = json!({"id": "", "comment": table, "engine_full": "", "sorting_key": "", "columns": [["n", sql_type, "", column]]});
+            let table = Table::parse(&TableName::new("t", "t"), json.to_string().as_bytes());
+            assert_eq!(table.unwrap().columns[0].is_exact, expected, "{sql_type}");
+        }
+    }
 
     #[test]
     fn only_a_replacing_table_in_the_order_of_the_ids_has_no_risk() {

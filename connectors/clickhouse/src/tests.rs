@@ -364,11 +364,9 @@ fn columns_follow_new_types_or_warn_with_clickhouse() {
     write(
         &process,
         &[
-            (
-                "b",
-                r#"{"n":100,"zip":8,"d":100.125,"p":"99.999999999999999999999"}"#,
-            ),
+            ("b", r#"{"n":100,"zip":8,"d":100.125,"p":"100"}"#),
             ("c", r#"{"p":"NaN"}"#),
+            ("e", r#"{"p":"100.999999999999999999999"}"#),
         ],
     );
     let stored = server.query("SELECT max(n), min(zip), sum(d), max(p) FROM t FINAL");
@@ -377,8 +375,9 @@ fn columns_follow_new_types_or_warn_with_clickhouse() {
         &process.warnings(),
         "column zip is Nullable(String), but the topic has int64",
     );
-    assert_has(&process.warnings(), "rounds values of column p,");
-    assert_has(&process.node.dead_letters()[0].1, r#"field "p" is "NaN""#);
+    let letters = process.node.dead_letters();
+    assert_has(&letters[0].1, r#"field "p" is "NaN""#);
+    assert_has(&letters[1].1, "need not round");
     for (kind, zone) in [("text", ""), ("bytes", "+02:00")] {
         register(&process, "t", &[("b", kind)]);
         let row = format!(r#"{{"b":"AP8=","at":"2024-01-31T10:00:00{zone}"}}"#);

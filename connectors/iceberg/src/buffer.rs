@@ -6,8 +6,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use iceberg::spec::Struct;
 use millstream_connect::OperatorError;
 use millstream_lake::{
-    Advance, Claim, Columns, Decimals, Error, OwnColumns, Partitioner, Position, Table, TableId,
-    entry_bytes,
+    Advance, Claim, Columns, Decimals, Error, Partitioner, Position, Table, TableId, entry_bytes,
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
@@ -28,7 +27,6 @@ pub(crate) struct Buffer {
     opened: Option<Arc<Layout>>,
     /// The table's columns when it was last opened.
     pub columns: SchemaRef,
-    pub own: OwnColumns,
     pub partitioner: Partitioner,
     /// The partition values of the collected rows. Each will need the memory of a file's entry.
     pub values: HashSet<Struct>,
@@ -83,7 +81,6 @@ impl Buffer {
             schemas,
             layout: None,
             opened: None,
-            own: OwnColumns::default(),
             partitioner: Partitioner::default(),
             values: HashSet::new(),
             columns: Arc::new(Schema::empty()),
@@ -212,7 +209,6 @@ impl Buffer {
         self.columns = columns;
         self.partitioner = partitioner;
         self.opened = Some(layout);
-        self.own = OwnColumns::of(&table.loaded().metadata);
         Ok(table)
     }
 }

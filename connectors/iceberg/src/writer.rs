@@ -72,10 +72,10 @@ impl Writer {
     async fn cast(
         &mut self,
         rows: &mut ConvertedRows,
-        mut cast: Cast,
         stored: &SchemaRef,
     ) -> Result<Vec<i64>, OperatorError> {
         let invalid = |problem: String| OperatorError::new(ErrorKind::Invalid, problem);
+        let mut cast = Cast::default();
         let batch = cast.rows(&rows.batch, stored).map_err(invalid)?;
         for warning in &cast.warnings {
             self.notes.warn(warning).await?;
@@ -174,7 +174,6 @@ impl Operator for Writer {
             let message = needs_schema(&layout.topic);
             return Err(OperatorError::new(ErrorKind::Unavailable, message));
         }
-        let cast = Cast::new(buffer.own.clone());
         drop(buffer);
         let all: Vec<usize> = (0..layout.parts.len()).collect();
         let mut builder = RowBuilder::new(&layout, &all, self.schemas.clone());
@@ -191,7 +190,7 @@ impl Operator for Writer {
             .map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))?
             .map_err(|error| OperatorError::new(ErrorKind::Internal, error.to_string()))?;
         SchemaWait::new(&self.context).check(unknown, input)?;
-        let offsets = self.cast(&mut rows, cast, &stored).await?;
+        let offsets = self.cast(&mut rows, &stored).await?;
         self.held.push((layout, rows.batch, offsets));
         self.last = input
             .offsets

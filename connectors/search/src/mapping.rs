@@ -203,9 +203,13 @@ fn of_field(field: &RowField, flat: &str) -> Option<Value> {
 fn of_type(kind: &ColumnType) -> Option<Value> {
     Some(match kind {
         ColumnType::Boolean => json!({"type": "boolean"}),
-        ColumnType::Integer(..=64) => json!({"type": "long", "coerce": false}),
+        // A `double` would make ids equal. The server refuses a value beyond 64 bits.
         ColumnType::Integer(_)
-        | ColumnType::Float32
+        | ColumnType::Decimal {
+            precision: ..=38,
+            scale: 0,
+        } => json!({"type": "long", "coerce": false}),
+        ColumnType::Float32
         | ColumnType::Float64
         | ColumnType::Decimal { .. }
         | ColumnType::Numeric => json!({"type": "double"}),

@@ -466,6 +466,29 @@ fn members_of_structs_get_their_types(server: &OpenSearch) {
     }
 }
 
+#[test]
+fn a_whole_number_of_a_schema_is_never_a_double() {
+    use millstream_connect::changes::ColumnType;
+    let decimal = |precision, scale| ColumnType::Decimal { precision, scale };
+    for (kind, expected) in [
+        (ColumnType::Integer(64), "long"),
+        (ColumnType::Integer(65), "long"),
+        (decimal(20, 0), "long"),
+        (decimal(12, 2), "double"),
+    ] {
+        let field = millstream_connect::RowField {
+            name: "n".to_owned(),
+            kind,
+            is_key: false,
+            is_declared: true,
+            is_free_form: false,
+            nested: Vec::new(),
+        };
+        let updates = crate::mapping::updates(&json!({}), &[field], "flattened");
+        assert_eq!(updates[0]["properties"]["n"]["type"], expected);
+    }
+}
+
 fn declared_types_are_queried_or_reported(server: &OpenSearch) {
     let process = node("shapes");
     register(

@@ -61,20 +61,25 @@ pub(super) fn alteration<S: Session>(
     retyped: &[String],
 ) -> Alteration {
     let mut clauses = Vec::new();
+    let mut comments = String::new();
     let mut types = Vec::new();
     for source in layout.in_order().filter(|source| source.needs_column()) {
         let wanted = column_type::<S>(source, layout);
+        let kind = S::column_type(&wanted);
         let Some(column) = source.column.map(|at| &table.columns[at]) else {
-            clauses.push(format!(
-                "ADD COLUMN {} {wanted} NULL",
-                S::quote(source.name)
-            ));
+            let name = S::quote(source.name);
+            let (inline, after) = if !table.is_own && has_numbers(&kind) {
+                S::mark_column(&table.name, &name)
+            } else {
+                (String::new(), String::new())
+            };
+            clauses.push(format!("ADD COLUMN {name} {wanted} NULL{inline}"));
+            comments += &after;
             continue;
         };
         // One stray record must not change the type of a key.
         let may_widen =
             table.is_own && !column.has_default && (layout.is_declared || !source.is_key);
-        let kind = S::column_type(&wanted);
         // The old type would accept some texts and change them, such as '007' to 7.
         let needs_text =
             source.field.native.is_some() && kind.is_text() && column.kind.parses_text();
@@ -98,8 +103,16 @@ pub(super) fn alteration<S: Session>(
     }
     let statement = |clauses: String| format!("ALTER TABLE {} {clauses}", table.name.quoted::<S>());
     Alteration {
-        additions: (!clauses.is_empty()).then(|| statement(clauses.join(", "))),
+        additions: (!clauses.is_empty()).then(|| statement(clauses.join(", ")) + &comments),
         types: types.into_iter().map(statement).collect(),
+    }
+}
+
+/// Returns whether a type is a number, or an array of them.
+pub(super) fn has_numbers(kind: &ColumnType) -> bool {
+    match kind {
+        ColumnType::Array(item) => item.is_number(),
+        kind => kind.is_number(),
     }
 }
 

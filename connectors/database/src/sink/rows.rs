@@ -1,5 +1,6 @@
 //! Converts changes to the values of a table's columns, and groups them into statements.
 
+use super::definition::has_numbers;
 use super::mapping::{Layout, MIXED_KEYS, Source};
 use super::target::Mapped;
 use super::{Column, Table};
@@ -13,6 +14,7 @@ use std::ops::Range;
 
 /// Maximum number of bytes of a value in a message.
 const SHOWN_BYTES_MAX: usize = 60;
+const NO_ROUNDING: &str = "it would be rounded, and no user has declared this column; round it in a view, or remove the comment \"Created by Millstream\" from the table or column, which then rounds";
 
 /// Effect of a [`Statement`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,7 +109,7 @@ pub(super) struct Rows<'a> {
     pub entries: Vec<Entry>,
     /// Set if changes were left out because of [`has_former_key`].
     pub has_former_keys: bool,
-    /// Columns that drop digits of a value.
+    /// Columns that drop digits of a time, and the user's columns that round a number.
     pub rounded: BTreeSet<&'a str>,
     cells: Vec<Cell>,
     /// The index of each change, after [`Self::numbered`].
@@ -334,19 +336,23 @@ impl<'a> Rows<'a> {
         let form = form.map_err(|reason| unfit(self.table, column, json, &reason))?;
         let may_round = match column.kind {
             ColumnType::Float32 | ColumnType::Float64 => {
-                field.kind != column.kind || !json.contains(&b'.')
+                field.is_untyped() || field.kind != column.kind || !json.contains(&b'.')
+            }
+            ColumnType::Array(ref item)
+                if matches!(**item, ColumnType::Float32 | ColumnType::Float64) =>
+            {
+                field.kind != column.kind
             }
             ColumnType::Integer(_) | ColumnType::Json | ColumnType::Bytes => false,
             _ => !column.kind.is_text(),
         };
         if may_round && rounds(&column.kind, &String::from_utf8_lossy(&self.text[start..])) {
+            let refuse = |reason| Err(unfit(self.table, column, json, reason));
             if at < self.key_len {
-                return Err(unfit(
-                    self.table,
-                    column,
-                    json,
-                    "a rounded key could replace another row",
-                ));
+                return refuse("a rounded key could replace another row");
+            }
+            if (self.table.is_own || column.is_own) && has_numbers(&column.kind) {
+                return refuse(NO_ROUNDING);
             }
             self.rounded.insert(&column.name);
         }

@@ -69,7 +69,8 @@ pub struct Table {
 }
 
 impl Table {
-    /// Comment of the tables that a sink creates; stored: never change.
+    /// Comment of the tables that a sink creates, and of the columns of numbers that it adds to other
+    /// tables; stored: never change.
     pub const COMMENT: &str = "Created by Millstream";
 
     /// Returns a table without columns, to be filled from the catalog.
@@ -143,6 +144,8 @@ pub struct Column {
     /// `sql_type` without its length. A cast to it cuts no value short.
     pub base_type: String,
     pub kind: ColumnType,
+    /// Set if the column has [`Table::COMMENT`].
+    pub is_own: bool,
     /// Set if a row without this column gets another value than NULL.
     pub has_default: bool,
     /// Set if the database computes the column, so that it cannot be written.
@@ -222,6 +225,10 @@ pub trait Session: Send + Sized + 'static {
 
     /// Returns the clause of ALTER TABLE that changes the type of a column, whose name is quoted.
     fn change_type(column: &str, sql_type: &str) -> String;
+
+    /// Returns the two texts that give a new column [`Table::COMMENT`]: one for the end of its
+    /// definition, and one for the end of the statement. The column's name is quoted.
+    fn mark_column(table: &TableName, column: &str) -> (String, String);
 
     /// Returns a query with one row if the table exists: an id that no other table gets, or NULL,
     /// and a text that changes when the table is created or rewritten.

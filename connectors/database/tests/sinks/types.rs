@@ -169,3 +169,33 @@ async fn metadata_columns_can_be_chosen_and_times_are_inferred() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_type_that_the_sink_has_chosen_is_widened_or_refuses_a_number() {
+    let long = r#"{"id":2,"n":0.12345678901234567891}"#;
+    // PostgreSQL widens the table of the sink. Without an earlier value, the column is exact.
+    for (has_table, is_first, is_exact) in [
+        (false, false, either(true, false)),
+        (true, false, false),
+        (false, true, true),
+        (true, true, true),
+    ] {
+        let rig = Rig::new();
+        if has_table {
+            rig.sql("CREATE TABLE t (id int)");
+        }
+        let short = r#"{"id":1,"n":0.30000000000000004}"#;
+        rig.append(&[if is_first { long } else { short }]).await;
+        rig.deploy(json!({}), json!({})).await;
+        rig.settle("t").await;
+        rig.append(&[if is_first { short } else { long }]).await;
+        if is_exact {
+            rig.settle("t").await;
+            let sum = rig.sql("SELECT sum(n) FROM t");
+            assert_eq!(sum.trim_end_matches('0'), "0.42345678901234571891");
+        } else {
+            assert_has(&rig.failure().await, &["\"n\"", "would be rounded"]);
+            assert_eq!(rig.sql("SELECT id FROM t"), "1");
+        }
+    }
+}

@@ -14,7 +14,7 @@ const DESCRIBE: &str = "
     FROM information_schema.tables t LEFT JOIN information_schema.engines e ON e.engine = t.engine
     WHERE $TABLE;
     SELECT 'column', column_name, column_type, coalesce(column_default, 'NULL') <> 'NULL', extra,
-           data_type LIKE '%char' AND collation_name NOT LIKE 'utf8mb4%bin'
+           data_type LIKE '%char' AND collation_name NOT LIKE 'utf8mb4%bin', column_comment
     FROM information_schema.columns WHERE $TABLE ORDER BY ordinal_position;
     SELECT 'unique', index_name, column_name
     FROM information_schema.statistics WHERE $TABLE AND non_unique = 0
@@ -65,17 +65,24 @@ pub(super) async fn describe(
                 table.is_own = comment == Table::COMMENT;
                 table.has_transactions = transactions != "NO";
             }
-            ["column", name, sql_type, has_default, extra, is_caseless] => {
-                table.columns.push(Column {
-                    name: name.to_owned(),
-                    sql_type: sql_type.to_owned(),
-                    base_type: sql_type.to_owned(),
-                    kind: types::column_type(sql_type),
-                    has_default: has_default == "1" || !extra.is_empty(),
-                    is_generated: extra.contains(" GENERATED"),
-                    is_caseless: is_caseless == "1",
-                })
-            }
+            [
+                "column",
+                name,
+                sql_type,
+                has_default,
+                extra,
+                is_caseless,
+                comment,
+            ] => table.columns.push(Column {
+                name: name.to_owned(),
+                sql_type: sql_type.to_owned(),
+                base_type: sql_type.to_owned(),
+                kind: types::column_type(sql_type),
+                is_own: comment == Table::COMMENT,
+                has_default: has_default == "1" || !extra.is_empty(),
+                is_generated: extra.contains(" GENERATED"),
+                is_caseless: is_caseless == "1",
+            }),
             ["unique", index, column] => {
                 table.add_index_column(
                     index,

@@ -61,6 +61,11 @@ impl Session for MysqlSession {
         format!("MODIFY COLUMN {column} {sql_type}")
     }
 
+    fn mark_column(_: &TableName, _: &str) -> (String, String) {
+        let comment = Self::literal(Table::COMMENT);
+        (format!(" COMMENT {comment}"), String::new())
+    }
+
     fn identity_query(table: &TableName) -> String {
         catalog::identity_query(table)
     }

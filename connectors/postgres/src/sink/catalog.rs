@@ -17,7 +17,7 @@ const DESCRIBE: &str = "
                 ELSE format_type(atttypid, atttypmod) END,
            format_type(CASE WHEN typtype = 'd' THEN typbasetype ELSE atttypid END, -1),
            atthasdef OR attidentity <> '' OR typdefault IS NOT NULL, attgenerated <> '',
-           typoutput::text LIKE '%citextout' OR NOT collisdeterministic
+           typoutput::text LIKE '%citextout' OR NOT collisdeterministic, col_description(attrelid, attnum)
     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation c ON c.oid = attcollation
     WHERE attrelid = $TABLE AND attnum > 0 AND NOT attisdropped ORDER BY attnum;
     SELECT 'unique', indexrelid::regclass, attname, indisprimary,
@@ -63,11 +63,13 @@ pub(super) async fn describe(
                 has_default,
                 is_generated,
                 is_caseless,
+                comment,
             ] => table.columns.push(Column {
                 name: name.to_owned(),
                 sql_type: sql_type.to_owned(),
                 base_type: base_type.to_owned(),
                 kind: types::column_type(sql_type),
+                is_own: comment == Table::COMMENT,
                 has_default: has_default == "t",
                 is_generated: is_generated == "t",
                 is_caseless: is_caseless == "t",

@@ -57,7 +57,16 @@ impl Session for PostgresSession {
     }
 
     fn change_type(column: &str, sql_type: &str) -> String {
-        format!("ALTER COLUMN {column} TYPE {sql_type} USING {column}::{sql_type}")
+        // A direct cast keeps only 15 digits of a float.
+        let via = if sql_type == "numeric" { "::text" } else { "" };
+        format!("ALTER COLUMN {column} TYPE {sql_type} USING {column}{via}::{sql_type}")
+    }
+
+    fn mark_column(table: &TableName, column: &str) -> (String, String) {
+        let table = table.quoted::<Self>();
+        let comment = literal(Table::COMMENT);
+        let statement = format!("; COMMENT ON COLUMN {table}.{column} IS {comment}");
+        (String::new(), statement)
     }
 
     fn identity_query(table: &TableName) -> String {

@@ -2,9 +2,8 @@
 //! change. The types alone decide whether a cast exists, so a batch without rows checks a table.
 
 use crate::comment::{Comment, JSON};
-use crate::evolve::outside::{OwnColumns, places};
+use crate::evolve::outside::places;
 use crate::evolve::{key_and_value, unit_of};
-use crate::field_id;
 use arrow::array::{
     Array, ArrayRef, AsArray, BinaryArray, ListArray, MapArray, RecordBatch, StringArray,
     StructArray,
@@ -25,7 +24,6 @@ const FLOAT_SCALE: usize = 400;
 /// The findings of a cast.
 #[derive(Default)]
 pub struct Cast {
-    own: OwnColumns,
     /// Reasons by the rows that must not be written.
     pub unfit: BTreeMap<usize, String>,
     /// Sentences whose subject is the table.
@@ -42,14 +40,6 @@ struct Place<'a> {
 }
 
 impl Cast {
-    #[must_use]
-    pub fn new(own: OwnColumns) -> Self {
-        Self {
-            own,
-            ..Self::default()
-        }
-    }
-
     /// Returns rows for the encoder of a table with the schema `stored`.
     ///
     /// # Errors
@@ -243,7 +233,7 @@ impl Cast {
             | (C::Time(_), T::Time64(_))
             | (C::Integer(_), T::Int32 | T::Int64)
             | (C::Float32, T::Float64) => cast(values, wanted),
-            (kind, _) if kind.is_number() && wanted.is_numeric() => self.numbers(values, to, path),
+            (kind, _) if kind.is_number() && wanted.is_numeric() => Self::numbers(values, to),
             (C::Timestamp(_), T::Timestamp(_, None))
             | (C::TimestampTz(_), T::Timestamp(_, Some(_))) => {
                 let times = cast(values, wanted)?;
@@ -258,19 +248,10 @@ impl Cast {
         }
     }
 
-    /// Casts by decimal digits, so that the float 0.1 is the decimal 0.1. Only the column that a sink
-    /// has chosen for numbers without a limit rounds them.
-    fn numbers(
-        &mut self,
-        values: &ArrayRef,
-        to: &Field,
-        path: &str,
-    ) -> Result<ArrayRef, ArrowError> {
+    /// Casts by decimal digits, so that the float 0.1 is the decimal 0.1.
+    fn numbers(values: &ArrayRef, to: &Field) -> Result<ArrayRef, ArrowError> {
         let kind = ColumnType::of(to);
         let is_float = to.data_type().is_floating();
-        let may_round = *values.data_type() == DataType::Utf8
-            && *to.data_type() == DataType::Decimal128(38, 9)
-            && field_id(to).is_some_and(|id| self.own.contains(id));
         let scale = match kind {
             ColumnType::Decimal { scale, .. } => scale as usize,
             _ => FLOAT_SCALE,
@@ -288,13 +269,12 @@ impl Cast {
                 return text.filter(|_| is_float).map(str::to_owned);
             };
             // The decoder may have rounded a JSON number with so many digits.
-            if *values.data_type() == DataType::Float64 && plain.replace('.', "").trim_matches(['-', '0']).len() > f64::DIGITS as usize {
+            if *values.data_type() == DataType::Float64
+                && plain.replace('.', "").trim_matches(['-', '0']).len() > f64::DIGITS as usize
+            {
                 return None;
             }
-            if is_rounded && may_round {
-                self.warnings.insert(format!("rounds values of column {path} to {kind}; for another type, cast it in a stream"));
-            }
-            (may_round || !(is_rounded || rounds(&kind, &plain))).then_some(plain)
+            (!is_rounded && !rounds(&kind, &plain)).then_some(plain)
         });
         cast(&StringArray::from_iter(exact), to.data_type())
     }

@@ -2,39 +2,49 @@
 //!
 //! Other engines would compare them as text. A column that a table already has as text stays so,
 //! because a new column would be null in its earlier rows.
+//!
+//! A column begins with [`SCALE`] digits after the point. For a value that does not fit, an upsert
+//! table is written again with [`WIDE_SCALE`], and then with text.
 
 use arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, ListArray, RecordBatch};
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use millstream_connect::changes::fixed_point;
 use millstream_schema::ColumnType;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Metadata key of a decimal field whose values the topic has as text.
 pub(crate) const FROM_TEXT: &str = "millstream.from_text";
 const PRECISION: u8 = 38;
 /// With 18 digits, DuckDB overflows at 1234.5 squared.
-const SCALE: usize = 9;
+const SCALE: u8 = 9;
+/// Most quotients of PostgreSQL have no more digits after the point.
+pub(crate) const WIDE_SCALE: u8 = 20;
 
-/// The losses of a conversion to decimals.
+/// Digits after the point by column, or `None` for text. Other columns have [`SCALE`].
+pub(crate) type Scales = BTreeMap<String, Option<u8>>;
+
+/// Converts numbers to decimals.
 #[derive(Default)]
 pub struct Decimals {
-    /// Columns with rounded values.
-    pub rounded: BTreeSet<String>,
-    /// Values that have become null, by row and column.
-    pub unfit: BTreeMap<(usize, String), String>,
+    /// The columns that have got null for a value, each with its next wider type. Such rows must
+    /// not be committed.
+    pub(crate) unfit: Scales,
 }
 
 impl Decimals {
     /// Returns the columns of a topic with decimals.
     #[must_use]
     pub fn schema(topic: &Schema) -> SchemaRef {
+        Self::schema_with(topic, &Scales::new())
+    }
+
+    pub(crate) fn schema_with(topic: &Schema, scales: &Scales) -> SchemaRef {
         let fields = topic.fields().iter().map(|it| {
-            if has_numbers(it) {
-                decimal(it)
-            } else {
-                it.clone()
+            match scales.get(it.name()).copied().unwrap_or(Some(SCALE)) {
+                Some(scale) if has_numbers(it) => decimal(it, scale),
+                _ => it.clone(),
             }
         });
         Arc::new(Schema::new(Vec::from_iter(fields)))
@@ -75,12 +85,11 @@ impl Decimals {
             if !has_numbers(field) || kept.contains(field.name()) {
                 continue;
             }
-            *field = decimal(field);
+            let scale = stored.field_with_name(field.name()).map_or(SCALE, scale_of);
+            *field = decimal(field, scale);
             *column = match (column.as_list_opt::<i32>(), field.data_type()) {
                 (Some(list), DataType::List(item)) => {
-                    let row =
-                        |at: usize| list.offsets()[1..].partition_point(|end| *end as usize <= at);
-                    let items = self.values(field.name(), list.values(), row)?;
+                    let items = self.values(field.name(), list.values(), scale)?;
                     Arc::new(ListArray::try_new(
                         item.clone(),
                         list.offsets().clone(),
@@ -88,43 +97,30 @@ impl Decimals {
                         list.nulls().cloned(),
                     )?)
                 }
-                _ => self.values(field.name(), column, |at| at)?,
+                _ => self.values(field.name(), column, scale)?,
             };
         }
         RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)
     }
 
-    fn values(
-        &mut self,
-        name: &str,
-        texts: &ArrayRef,
-        row: impl Fn(usize) -> usize,
-    ) -> Result<ArrayRef, ArrowError> {
-        let values = texts
-            .as_string::<i32>()
-            .iter()
-            .enumerate()
-            .map(|(at, text)| {
-                let Some((value, is_rounded)) = unscaled(text?) else {
-                    self.unfit
-                        .insert((row(at), name.to_owned()), format!("{:.80}", text?));
-                    return None;
-                };
-                self.rounded.extend(is_rounded.then(|| name.to_owned()));
-                Some(value)
-            });
-        let values = Decimal128Array::from_iter(values);
-        Ok(Arc::new(
-            values.with_precision_and_scale(PRECISION, SCALE as i8)?,
-        ))
+    fn values(&mut self, name: &str, texts: &ArrayRef, scale: u8) -> Result<ArrayRef, ArrowError> {
+        let all = texts.as_string::<i32>().iter();
+        let values = Decimal128Array::from_iter(all.map(|text| unscaled(text?, scale.into())));
+        if values.null_count() > texts.null_count() {
+            let wider = (scale < WIDE_SCALE).then_some(WIDE_SCALE);
+            self.unfit.insert(name.to_owned(), wider);
+        }
+        let values = values.with_precision_and_scale(PRECISION, scale.cast_signed())?;
+        Ok(Arc::new(values))
     }
 }
 
-fn unscaled(text: &str) -> Option<(i128, bool)> {
-    let (plain, is_rounded) = fixed_point(text, SCALE)?;
+/// Returns `None` unless a decimal with this scale holds the number exactly.
+fn unscaled(text: &str, scale: usize) -> Option<i128> {
+    let (plain, is_rounded) = fixed_point(text, scale)?;
     let (whole, fraction) = plain.split_once('.').unwrap_or((&plain, ""));
-    let value: i128 = format!("{whole}{fraction:0<SCALE$}").parse().ok()?;
-    (value.unsigned_abs() < 10_u128.pow(PRECISION.into())).then_some((value, is_rounded))
+    let value: i128 = format!("{whole}{fraction:0<scale$}").parse().ok()?;
+    (!is_rounded && value.unsigned_abs() < 10_u128.pow(PRECISION.into())).then_some(value)
 }
 
 fn is_text(field: &Field) -> bool {
@@ -151,10 +147,18 @@ fn has_nested_numbers(field: &Field) -> bool {
     }
 }
 
-fn decimal(field: &Field) -> FieldRef {
+fn scale_of(stored: &Field) -> u8 {
+    match stored.data_type() {
+        DataType::List(item) => scale_of(item),
+        DataType::Decimal128(_, scale) => scale.unsigned_abs(),
+        _ => SCALE,
+    }
+}
+
+fn decimal(field: &Field, scale: u8) -> FieldRef {
     let data_type = match field.data_type() {
-        DataType::List(item) => DataType::List(decimal(item)),
-        _ => DataType::Decimal128(PRECISION, SCALE as i8),
+        DataType::List(item) => DataType::List(decimal(item, scale)),
+        _ => DataType::Decimal128(PRECISION, scale.cast_signed()),
     };
     let mut field = Field::new(field.name(), data_type, true);
     field

@@ -6,7 +6,7 @@ pub(crate) mod outside;
 
 use crate::Error;
 use crate::comment::{Comment, JSON, NANOSECONDS, PRESENCE, TIME_OF_DAY};
-use crate::decimals::FROM_TEXT;
+use crate::decimals::{FROM_TEXT, WIDE_SCALE};
 use crate::raw::shown_name;
 use crate::time_spec::FIELD_NAMES;
 use arrow::datatypes::{
@@ -189,10 +189,12 @@ impl Evolution {
                 let pair = key.zip(self.evolved(&old.value_field, value)?);
                 pair.map(|(key, value)| Type::Map(MapType::new(key, value)))
             }
-            (text @ Type::Primitive(PrimitiveType::String), DataType::Decimal128(..))
-                if self.keeps_old_columns && new.metadata().contains_key(FROM_TEXT) =>
+            (Type::Primitive(old), DataType::Decimal128(..))
+                if self.keeps_old_columns
+                    && new.metadata().contains_key(FROM_TEXT)
+                    && is_widened(old) =>
             {
-                Some(text.clone())
+                Some(Type::Primitive(old.clone()))
             }
             (Type::Primitive(old), new) => {
                 let wider = primitive(new).and_then(|new| wider(old, &new));
@@ -328,6 +330,15 @@ fn primitive(data_type: &DataType) -> Option<PrimitiveType> {
         },
         _ => return None,
     })
+}
+
+/// Returns whether a column has one of the wider types of [`crate::Decimals`].
+fn is_widened(stored: &PrimitiveType) -> bool {
+    let wide = PrimitiveType::Decimal {
+        precision: 38,
+        scale: WIDE_SCALE.into(),
+    };
+    *stored == PrimitiveType::String || *stored == wide
 }
 
 /// Returns the type that holds both, if Iceberg can promote `old` to it.

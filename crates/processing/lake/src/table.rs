@@ -289,6 +289,14 @@ impl Table {
         Ok(())
     }
 
+    /// Returns to the published table. The files of the rebuild become orphans.
+    pub(crate) fn abandon_rebuild(&mut self) {
+        if let Some(rebuild) = self.rebuild.take() {
+            self.progress = rebuild.published;
+            self.staged = Staged::default();
+        }
+    }
+
     /// Publishes the columns, files and progress of a rebuild together.
     ///
     /// # Errors

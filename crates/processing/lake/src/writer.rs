@@ -51,6 +51,10 @@ pub trait Cluster: Send + Sync + 'static {
     /// # Errors
     /// The reason, with its remedy.
     fn check_store(&self) -> Result<(), Error>;
+
+    /// Returns whether every node can go on with a decimal column that has a wider scale. A node of
+    /// release 0.4 would replace it by an empty one.
+    fn all_nodes_keep_scales(&self) -> bool;
 }
 
 /// Services of the node that writers use.

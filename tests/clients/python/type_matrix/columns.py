@@ -61,7 +61,8 @@ COLUMNS = [
     Column("integer", "integer", integers(32), postgres="integer", mysql="int", parquet=pa.int32(), avro="int", protobuf="int32"),
     Column("bigint", "integer", integers(64),
            postgres="bigint", mysql="bigint", csv="20", parquet=pa.int64(), avro="long", protobuf="int64"),
-    Column("unsigned", "integer", [0, 9, 20, 100, 2 ** 64 - 1], mysql="bigint unsigned", parquet=pa.uint64(), protobuf="uint64"),
+    Column("unsigned", "integer", [0, 9, 20, 100, 2 ** 63 - 1], Edge("largest", 2 ** 64 - 1),
+           mysql="bigint unsigned", parquet=pa.uint64(), protobuf="uint64"),
     Column("real", "real", [-3.4e38, 9.1, 20.0, 100.0, 3.4e38], Edge("nan", math.nan, "mysql"),
            postgres="real", mysql="float", parquet=pa.float32(), avro="float", protobuf="float"),
     Column("double", "double", [-1.7976931348623157e308, 0.1 + 0.2, 20.0, 100.0, 1.7976931348623157e308],
@@ -114,8 +115,8 @@ COLUMNS = [
 class Limit:
     """A target's limit for some columns or edges. Its message must name the column, and match `text`.
 
-    `effect` is "refused" (the record is a dead letter), "unordered" (a query fails), or comes with a warning: "rounded",
-    "null", "wrapped", or "text" (the values are exact, but compare as text). `SOURCE/` before a cell limits it to that source.
+    `effect` is "refused" (the record is a dead letter), "unordered" (a query fails), or comes with a warning: "wrapped",
+    or "text" (the values are exact, but compare as text). `SOURCE/` before a cell limits it to that source.
     """
     targets: str
     cells: str
@@ -129,15 +130,17 @@ LIMITS = [
           "Some [types that travel as text](capturing-tables.md#types-that-travel-as-text) have no order or no `max`."),
     Limit("mysql", "real:nan double:nan double:infinity numeric:nan", "refused", "NaN|Infinity", "MySQL has no NaN and no infinity."),
     Limit("mysql", "numeric:huge", "refused", "range", "`decimal(65,30)` has 35 digits before the point."),
-    Limit("mysql", "numeric:fine", "rounded", "round", "`decimal(65,30)` has 30 digits after the point."),
+    Limit("mysql", "numeric:fine", "refused", "round", "`decimal(65,30)` has 30 digits after the point."),
     Limit("clickhouse", "numeric:huge numeric:nan", "refused", "9999|NaN", "`Decimal(76,20)` has 56 digits before the point, and no NaN."),
-    Limit("clickhouse", "numeric:fine", "rounded", "round", "`Decimal(76,20)` has 20 digits after the point."),
+    Limit("clickhouse", "numeric:fine", "refused", "round", "`Decimal(76,20)` has 20 digits after the point."),
     Limit("iceberg", "numeric:huge numeric:nan decimal50:huge", "refused", "9999|NaN", "A decimal has 38 digits, and no NaN."),
-    Limit("upsert-table", "numeric:huge numeric:nan decimal50:huge", "null", "null", "A decimal has 38 digits, and no NaN."),
-    Limit("iceberg upsert-table", "numeric:fine", "rounded", "round", "`decimal(38,9)` has 9 digits after the point."),
+    Limit("iceberg", "numeric:fine", "refused", "exactly", "`decimal(38,9)` has 9 digits after the point."),
+    Limit("upsert-table", "numeric decimal50", "text", "text",
+          "The column is `decimal(38,9)` or `decimal(38,20)` while all values fit, and then text, as in the tables above."),
     Limit("append-table", "numeric decimal50", "text", "text", "Millstream's SQL reads these files, and needs all digits."),
     Limit("parquet", "numeric decimal50", "text", "text", "An archive keeps all digits, and most readers' decimals have 38."),
     Limit("search", "real:nan double:nan double:infinity numeric:nan", "refused", "NaN|Infinity", "An index has no NaN and no infinity."),
+    Limit("search", "unsigned:largest", "refused", "range|parse", "A `long` has 64 bits with a sign."),
     Limit("search", "json:scalar json:array", "wrapped", "is no object", "`flat_object` takes only objects."),
 ]
 

@@ -7,7 +7,6 @@ By default the paths cover every pair of source, step and target. These variable
     MILLSTREAM_BLESS=1    writes the types that the targets have chosen to `docs/reference/types.md`
 """
 import collections
-import decimal
 import fnmatch
 import functools
 import itertools
@@ -166,11 +165,7 @@ def check_edge(target, column, edge, rows):
     assert edge.id in rows, f"the row is missing: {[text for text in target.refusals if column.name in text][:1]}"
     if not limit:
         return check_value(target, column, rows[edge.id], edge.value)
-    found = rows[edge.id].get(column.name)
-    if limit.effect == "rounded":
-        assert 0 < abs(decimal.Decimal(found) - edge.value) < 1e-9, f"expected a rounded value, found {found!r}"
-    else:
-        check_value(target, column, rows[edge.id], {"null": None, "wrapped": {"value": edge.value}}[limit.effect])
+    check_value(target, column, rows[edge.id], {"wrapped": {"value": edge.value}}[limit.effect])
     check_message(target.warnings, column, limit)
 
 

@@ -10,8 +10,6 @@ TARGETS = ["sql", "postgres", "mysql", "clickhouse", "search", "iceberg", "parqu
 EFFECTS = {
     "refused": "The record follows the error policy.",
     "unordered": "The query fails, and names the cast.",
-    "rounded": "The value is rounded, with a warning.",
-    "null": "The value is null, with a warning.",
     "text": "Other engines must cast the column, which the status names.",
     "wrapped": 'The value becomes `{"value": …}`, with a warning.',
 }

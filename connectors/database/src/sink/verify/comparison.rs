@@ -482,6 +482,7 @@ fn scratch() -> Table {
         sql_type: "integer".to_owned(),
         base_type: "integer".to_owned(),
         kind: ColumnType::Integer(32),
+        is_own: false,
         has_default: false,
         is_generated: false,
         is_caseless: false,

@@ -12,6 +12,7 @@ use millstream_quorum::Handle as Quorum;
 use millstream_router::Router;
 use millstream_task::{DeploymentStore, Error, Host};
 use millstream_types::{ErrorKind, LeaderEpoch, TopicConfig, TopicId};
+use millstream_upgrade::LEVEL_OF_SAFE_DEFAULTS;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -135,5 +136,9 @@ impl Cluster for QuorumLake {
             return Ok(());
         };
         Err(Error::new(ErrorKind::Invalid, message))
+    }
+
+    fn all_nodes_keep_scales(&self) -> bool {
+        self.quorum.image().feature_level() >= LEVEL_OF_SAFE_DEFAULTS
     }
 }

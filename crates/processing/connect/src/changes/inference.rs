@@ -3,7 +3,7 @@
 use super::encoding::Encoding;
 use super::members::for_each_member;
 use super::reader::Part;
-use super::{ColumnType, Field, KEY, RecordSchema};
+use super::{ColumnType, Field, KEY, RecordSchema, rounds};
 use millstream_schema::InferredType;
 use std::cell::RefCell;
 
@@ -15,7 +15,7 @@ pub(super) const NAME_BYTES_MAX: usize = 63;
 /// Returns the fields of all parts. Names that differ only in case are one field.
 pub(super) fn infer<'a>(parts: impl Iterator<Item = &'a Part<'a>>) -> RecordSchema {
     let schema = RefCell::new(RecordSchema::default());
-    let mut types = [InferredType::default(); FIELDS_MAX + 1];
+    let mut types = [Observed::default(); FIELDS_MAX + 1];
     let mut found = Vec::new();
     for part in parts {
         if part.is_plain {
@@ -48,7 +48,7 @@ pub(super) fn infer<'a>(parts: impl Iterator<Item = &'a Part<'a>>) -> RecordSche
                         .position(&name, 0)
                         .unwrap_or_else(|| schema.push(new))
                 });
-                observe(&mut types[at], text);
+                types[at].add(text);
             }
         }
     }
@@ -62,13 +62,34 @@ pub(super) fn infer<'a>(parts: impl Iterator<Item = &'a Part<'a>>) -> RecordSche
     schema
 }
 
-/// Adds a value, unless it has another JSON type than the first one. Such a value must fit the
-/// column, as it would have to in a later batch.
-pub(super) fn observe(seen: &mut InferredType, json: &[u8]) {
-    let before = *seen;
-    seen.add(json);
-    if matches!(seen.kind(), Some(ColumnType::Json)) && before.kind().is_some() {
-        *seen = before;
+/// The type of a field for its values so far.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Observed {
+    inferred: InferredType,
+    /// Set if a float would round one of the values.
+    is_long: bool,
+}
+
+impl Observed {
+    /// Adds a value, unless it has another JSON type than the first one. Such a value must fit the
+    /// column, as it would have to in a later batch.
+    pub fn add(&mut self, json: &[u8]) {
+        let before = self.inferred;
+        self.inferred.add(json);
+        if matches!(self.inferred.kind(), Some(ColumnType::Json)) && before.kind().is_some() {
+            self.inferred = before;
+        }
+        if !self.is_long && matches!(json, [b'-' | b'0'..=b'9', ..]) {
+            self.is_long = rounds(&ColumnType::Float64, &String::from_utf8_lossy(json));
+        }
+    }
+
+    /// Returns `None` while all values were null.
+    pub fn kind(self) -> Option<ColumnType> {
+        match self.inferred.kind()? {
+            ColumnType::Float64 if self.is_long => Some(ColumnType::Numeric),
+            kind => Some(kind),
+        }
     }
 }
 

@@ -1,11 +1,10 @@
 //! Whole rows, as a [`RowTarget`](super::RowTarget) gets them.
 
 use super::encoding::Encoding;
-use super::inference::observe;
+use super::inference::Observed;
 use super::members::{for_each_item, for_each_member};
 use super::{ColumnType, Field, KEY, RecordSchema};
 use crate::Failure;
-use millstream_schema::InferredType;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -55,9 +54,9 @@ impl RowField {
             let found = known.find(|it| it.0.iter().zip(path).all(|(a, b)| a == "*" || a == b));
             return found.map(|it| it.1.clone());
         }
-        let mut seen = InferredType::default();
+        let mut seen = Observed::default();
         for json in values {
-            observe(&mut seen, json.as_bytes());
+            seen.add(json.as_bytes());
         }
         seen.kind().filter(super::is_time)
     }
@@ -144,7 +143,7 @@ impl Rows<'_> {
                     (Some(new), Some(old))
                         if new.kind.widened(&old.kind).as_ref() == Some(&old.kind) => {}
                     (Some(_), _) => seen.declared = declared,
-                    (None, _) => observe(&mut seen.inferred, json.as_bytes()),
+                    (None, _) => seen.inferred.add(json.as_bytes()),
                 }
             }
         }
@@ -158,7 +157,7 @@ struct Seen<'a> {
     name: String,
     is_key: bool,
     declared: Option<&'a Field>,
-    inferred: InferredType,
+    inferred: Observed,
 }
 
 impl Seen<'_> {

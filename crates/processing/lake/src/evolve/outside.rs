@@ -34,7 +34,7 @@ impl OwnColumns {
         (PROPERTY.to_owned(), serde_json::json!(self.0).to_string())
     }
 
-    pub(crate) fn contains(&self, id: i32) -> bool {
+    fn contains(&self, id: i32) -> bool {
         self.0
             .iter()
             .any(|[first, last]| (*first..=*last).contains(&id))
@@ -69,7 +69,7 @@ pub fn outside_schema(
     let fields = evolution.extended(old.as_struct(), &escaped(topic), &own);
     let schema = Evolution::with_fields(Some(old), fields.map_err(unfit)?).map_err(unfit)?;
     let no_rows = RecordBatch::new_empty(topic.clone());
-    Cast::new(own)
+    Cast::default()
         .rows(&no_rows, &stored_schema(&schema)?)
         .map_err(unfit)?;
     Ok((schema.as_struct() != old.as_struct()).then_some(schema))

@@ -1,5 +1,6 @@
 //! The columns that a topic's table has with the latest schemas.
 
+use crate::decimals::Scales;
 use crate::{Columns, Decimals, raw};
 use millstream_schema::layout::{Layout, Rows, decoder_id};
 use millstream_schema::{FormerValues, SchemaLookup};
@@ -48,11 +49,11 @@ impl Decoding {
         }
     }
 
-    pub fn columns(&self) -> Columns {
+    pub fn columns(&self, scales: &Scales) -> Columns {
         Columns {
             // SQL reads the other tables, and needs all digits.
             schema: if self.is_upsert {
-                Decimals::schema(&self.layout.schema)
+                Decimals::schema_with(&self.layout.schema, scales)
             } else if self.keeps_bytes {
                 raw::schema(&self.layout.schema)
             } else {

@@ -10,6 +10,7 @@ use super::publication::Publication;
 use super::report::{Former, Report};
 use super::schedule::{Backlog, duration, poll_interval};
 use super::{Writer, internal, topic_deleted};
+use crate::decimals::Scales;
 use crate::{Advance, Claim, Decimals, Position, Retention, Table};
 use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
@@ -78,7 +79,7 @@ impl<'a> Follower<'a> {
         let decoding = Decoding::latest(&writer.table.topic, &config, &*ports.schemas)?;
         let claim = Claim {
             table: writer.table.clone(),
-            columns: decoding.columns(),
+            columns: decoding.columns(&Scales::new()),
         };
         let table = Table::open(&ports.lake, claim).await?;
         Ok(Self {
@@ -239,6 +240,11 @@ impl<'a> Follower<'a> {
         if let Some(dropped) = self.notes.newest_dropped.filter(|_| cursors.len() > 1) {
             pass = pass.recall(ports, self.task, &cursors, dropped).await?;
         }
+        let narrow = std::mem::take(&mut pass.tally.narrow_columns);
+        if self.decoding.is_upsert && (!narrow.is_empty() || self.notes.has_changed_numbers()) {
+            self.widen(narrow).await?;
+            return Ok(Outcome::Full);
+        }
         if self.may_have_missed_tombstones(&cursors) {
             let cause = "compaction may have removed a tombstone before it was read; a higher delete.retention.ms avoids that";
             self.start_again(false, cause).await?;
@@ -318,7 +324,8 @@ impl<'a> Follower<'a> {
             }
             Change::Keep => {
                 self.table.partition_by(transform).await?;
-                Ok(self.table.set_columns(self.decoding.columns()).await?)
+                let columns = self.decoding.columns(&self.notes.scales);
+                Ok(self.table.set_columns(columns).await?)
             }
             Change::Convert(cause) => self.start_again(true, cause).await,
             Change::Clear(cause) => self.start_again(false, cause).await,

@@ -2,6 +2,7 @@
 //! must be written again.
 
 use super::pass::Tally;
+use crate::decimals::Scales;
 use crate::{File, Position, Progress, Snapshot};
 use millstream_schema::layout::{OFFSET, PARTITION};
 use millstream_schema::{MisfitCounts, UNKNOWN_FIELDS_MAX};
@@ -42,9 +43,12 @@ pub(super) struct Notes {
     pub has_unnamed_fields: bool,
     /// Values that the present schema, which is inferred, has read as null.
     pub misfits: MisfitCounts,
-    /// Columns of [`crate::Decimals`] with rounded values.
+    /// Columns of [`crate::Decimals`] that were widened for a value.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub scales: Scales,
+    /// Columns whose values release 0.4 has rounded.
     pub rounded_columns: BTreeSet<String>,
-    /// Columns of [`crate::Decimals`] with null for values that do not fit.
+    /// Columns in which release 0.4 has written null for values that do not fit.
     pub nulled_columns: BTreeSet<String>,
     /// Set from a schema that can change old rows until a user asks for a rebuild.
     pub has_new_schema: bool,
@@ -106,16 +110,19 @@ impl Notes {
         let room = UNKNOWN_FIELDS_MAX.saturating_sub(self.unknown_fields.len());
         let new = &tally.unknown_fields - &self.unknown_fields;
         self.unknown_fields.extend(new.into_iter().take(room));
-        self.rounded_columns.append(&mut tally.rounded_columns);
-        self.nulled_columns.append(&mut tally.nulled_columns);
         self.has_spread_keys |= tally.has_spread_keys;
         self.newest_dropped = self.newest_dropped.max(tally.newest_dropped);
+    }
+
+    pub fn has_changed_numbers(&self) -> bool {
+        !self.rounded_columns.is_empty() || !self.nulled_columns.is_empty()
     }
 
     /// Returns the notes that outlast the removal of all rows.
     pub fn cleared(&self) -> Self {
         Self {
             cut: self.cut,
+            scales: self.scales.clone(),
             last_rollback: self.last_rollback.clone(),
             kept_snapshots: self.kept_snapshots.clone(),
             ..Self::default()

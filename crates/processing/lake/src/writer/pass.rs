@@ -6,6 +6,7 @@ use super::files::Files;
 use super::schedule::PASS_BYTES;
 use super::upsert::Keys;
 use super::{WriterPorts, internal};
+use crate::decimals::Scales;
 use crate::{BadRows, Decimals, Pick, Table, raw};
 use arrow::array::RecordBatch;
 use arrow::error::ArrowError;
@@ -36,8 +37,8 @@ pub(super) struct Tally {
     pub last_bad_record: Option<String>,
     pub unknown_fields: BTreeSet<String>,
     pub misfits: millstream_schema::MisfitCounts,
-    pub rounded_columns: BTreeSet<String>,
-    pub nulled_columns: BTreeSet<String>,
+    /// The columns that are too narrow for a number, with their next types.
+    pub narrow_columns: Scales,
     pub has_spread_keys: bool,
     pub newest_dropped: Option<i64>,
 }
@@ -207,9 +208,7 @@ impl Pass {
     fn write(&mut self, rows: &RecordBatch) -> Result<(), crate::Error> {
         let mut decimals = Decimals::default();
         let rows = decimals.convert(rows, self.files.stored())?;
-        self.tally.rounded_columns.extend(decimals.rounded);
-        let nulled = decimals.unfit.into_keys().map(|(_, column)| column);
-        self.tally.nulled_columns.extend(nulled);
+        self.tally.narrow_columns.extend(decimals.unfit);
         self.files.write(&rows)
     }
 

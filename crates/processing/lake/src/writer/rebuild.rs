@@ -10,6 +10,7 @@ use super::notes::Notes;
 use super::pass::Pass;
 use super::schedule::poll_interval;
 use crate::checksums::Verified;
+use crate::decimals::Scales;
 use crate::evolve::stored_schema;
 use crate::manifests::Live;
 use crate::rewrite::Row;
@@ -54,6 +55,7 @@ impl Follower<'_> {
         self.notes = Notes {
             partitions: std::mem::take(&mut self.notes.partitions),
             misfits: std::mem::take(&mut self.notes.misfits),
+            scales: Scales::new(),
             ..rest
         };
         self.begin(keeps_history.then_some(lost), accepts_loss)
@@ -68,6 +70,23 @@ impl Follower<'_> {
         self.prepare().await?;
         self.begin(keeps_history.then(Ends::new), false).await?;
         self.notes.rebuild_cause = Some(cause.to_owned());
+        Ok(())
+    }
+
+    /// Begins to write an upsert table again, with these types for its `narrow` columns. Iceberg
+    /// cannot change the scale of a column in place.
+    pub async fn widen(&mut self, narrow: Scales) -> Result<(), Error> {
+        if self.table.rebuild.is_none() {
+            self.prepare().await?;
+        }
+        self.table.abandon_rebuild();
+        let keeps_scales = self.writer.ports.cluster.all_nodes_keep_scales();
+        for (name, scale) in narrow {
+            let scale = if keeps_scales { scale } else { None };
+            self.notes.scales.insert(name, scale);
+        }
+        self.begin(None, false).await?;
+        self.notes.rebuild_cause = Some("a number did not fit the type of its column".to_owned());
         Ok(())
     }
 
@@ -159,7 +178,7 @@ impl Follower<'_> {
         self.notes.form = Some(self.form());
         let had_misfits = !std::mem::take(&mut self.notes.misfits).is_empty();
         let files = self.table.files();
-        let columns = self.decoding.columns();
+        let columns = self.decoding.columns(&self.notes.scales);
         self.table
             .start_rebuild(columns, &ends, keeps_old_columns)?;
         self.table.partition_by(self.time_transform()).await?;

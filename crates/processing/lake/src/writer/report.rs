@@ -112,22 +112,14 @@ impl Report<'_> {
 
     fn add_numbers(&self, warnings: &mut Vec<String>, notices: &mut Vec<String>) {
         let rebuild = format!("`millstream lake rebuild {}`", self.topic);
-        let remedy = format!(
-            "For another type, make the table from a view with a cast. {rebuild} ends this warning once the topic has no such values"
-        );
-        for name in &self.notes.rounded_columns {
-            warnings.push(format!(
-                "the table rounds values of column {name} to decimal(38,9). {remedy}"
-            ));
-        }
-        for name in &self.notes.nulled_columns {
-            warnings.push(format!("the table has null for the values of column {name} that decimal(38,9) cannot hold: NaN, infinity, or more than 29 digits before the point. {remedy}"));
-        }
         for name in self.text_numbers {
             let text = format!(
                 "the table has the numbers of column {name} as text, so other engines need a cast to compare them"
             );
-            if self.notes.form.as_ref().is_some_and(|form| form.is_upsert) {
+            let is_upsert = self.notes.form.as_ref().is_some_and(|form| form.is_upsert);
+            if is_upsert && self.notes.scales.contains_key(name) {
+                notices.push(format!("{text}. No decimal holds all of them; {rebuild} makes them decimals once the topic has no such values"));
+            } else if is_upsert {
                 warnings.push(format!("{text}; {rebuild} makes them decimals, except in structs and maps, whose members a view must select as columns"));
             } else {
                 notices.push(text);

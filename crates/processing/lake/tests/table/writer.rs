@@ -2,6 +2,8 @@
 
 #[path = "backfill.rs"]
 mod backfill;
+#[path = "numbers.rs"]
+mod numbers;
 #[path = "periods.rs"]
 mod periods;
 #[path = "rebuild.rs"]
@@ -55,6 +57,10 @@ impl Cluster for Metadata {
     fn check_store(&self) -> Result<(), Error> {
         let has_store = self.has_store.load(Ordering::Relaxed).then_some(());
         has_store.ok_or_else(|| Error::new(ErrorKind::Unavailable, "the bucket is down"))
+    }
+
+    fn all_nodes_keep_scales(&self) -> bool {
+        true
     }
 }
 
@@ -689,32 +695,4 @@ async fn a_clamped_timestamp_is_reported() {
     let table = node.commit().await;
     assert_has(&table.warnings, &["1 timestamps or decimals"]);
     assert_eq!(table.notices, [""; 0]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn numbers_without_a_limit_are_decimals_in_an_upsert_table() {
-    for is_upsert in [true, false] {
-        let node = Node::new(1, is_upsert).await;
-        let schema =
-            r#"{"type":"object","properties":{"n":{"type":"string","millstream.type":"numeric"}}}"#;
-        node.schemas
-            .register("orders-value", SchemaType::Json, schema, &[])
-            .unwrap();
-        node.produce(
-            0,
-            &[("a", r#"{"n":"-0.0000000015"}"#), ("b", r#"{"n":"NaN"}"#)],
-        )
-        .await;
-        let table = node.commit().await;
-        let column = node.batches("/data/").await[0]["n"].clone();
-        if is_upsert {
-            let values = column.as_primitive::<arrow::datatypes::Decimal128Type>();
-            assert_eq!(Vec::from_iter(values), [Some(-2), None]);
-            assert_has(&table.warnings, &["rounds values of column n"]);
-            assert_has(&table.warnings, &["has null for the values of column n"]);
-        } else {
-            assert_eq!(column.as_string::<i32>().value(1), "NaN");
-            assert_has(&table.notices, &["numbers of column n as text"]);
-        }
-    }
 }
