@@ -11,7 +11,7 @@ use millstream_runtime::Clock;
 use millstream_schema::{IdHeader, Registry, Schema, Validator, value_subject};
 use millstream_secret::{self as secret, Secrets};
 use millstream_task::script::Script;
-use millstream_task::{FunctionUse, OperatorError};
+use millstream_task::{FunctionUse, OperatorError, Page};
 use millstream_types::{ErrorKind, TopicPartition};
 use millstream_wasm::{Call, Context, Http, InstanceConfig, Processed};
 use std::collections::BTreeMap;
@@ -182,6 +182,45 @@ impl Caller {
         input: &Input<'_>,
         call: &Call<'_>,
     ) -> Result<Processed, OperatorError> {
+        let processed = self.run_guest(mode, input, call).await?;
+        self.finish(input, call.topic, processed).await
+    }
+
+    /// Like [`Self::call`] for the timers of a polling source, but moves their rows to `page`. A row
+    /// that cannot be written then fails alone, and the state of its timer counts.
+    pub(crate) async fn poll(
+        &self,
+        timers: &Input<'_>,
+        call: &Call<'_>,
+        page: &mut Page,
+    ) -> Result<Processed, OperatorError> {
+        let mut fired = self.run_guest(Mode::Shared, timers, call).await?;
+        let mut written = Processed::default();
+        written.outcome.outputs = std::mem::take(&mut fired.outcome.outputs);
+        for output in &mut written.outcome.outputs {
+            let rows = &output.records;
+            for (at, input) in output.inputs.iter_mut().enumerate() {
+                // A row without a timestamp gets that of its input.
+                let time = timers.records().timestamps[*input as usize];
+                *input = page.items.len() as u32;
+                let key = rows.keys.get(at);
+                let headers = rows.headers.get(at);
+                page.items.push(time, key, rows.values.get(at), headers);
+            }
+        }
+        let items = Input::raw(&page.items);
+        let outcome = self.finish(&items, call.topic, written).await?.outcome;
+        page.outcome.outputs.extend(outcome.outputs);
+        page.outcome.failures.extend(outcome.failures);
+        self.finish(timers, call.topic, fired).await
+    }
+
+    async fn run_guest(
+        &self,
+        mode: Mode<'_>,
+        input: &Input<'_>,
+        call: &Call<'_>,
+    ) -> Result<Processed, OperatorError> {
         let result = match &self.http {
             Some(client) => {
                 self.call_with_http(client, input.records(), call, mode)
@@ -189,10 +228,19 @@ impl Caller {
             }
             None => self.pool.call(input.records(), call, mode).await,
         };
-        let mut processed = result.map_err(|error| self.masked(&error))?;
+        result.map_err(|error| self.masked(&error))
+    }
+
+    /// Encodes the guest's outputs, and creates the topics that they name.
+    async fn finish(
+        &self,
+        input: &Input<'_>,
+        topic: &str,
+        mut processed: Processed,
+    ) -> Result<Processed, OperatorError> {
         if let Some(codec) = &self.codec {
             let outcome = &mut processed.outcome;
-            let failed = codec.encode(call.topic, input, outcome).await?;
+            let failed = codec.encode(topic, input, outcome).await?;
             self.fail_records(&mut processed, failed)?;
         }
         let failed = self.prefixes.admit(&processed.outcome).await;

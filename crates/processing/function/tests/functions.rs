@@ -1,6 +1,7 @@
 //! Tests of functions on the task host with an in-memory log, real guests and the real engine.
 
 mod calls;
+mod polling;
 mod requests;
 mod state;
 mod values;

@@ -93,7 +93,9 @@ impl Input {
     pub fn describe(&self, records: &Columns, at: usize) -> String {
         if self.topic.is_empty() {
             let key = String::from_utf8_lossy(records.keys.get(at).unwrap_or_default());
-            return format!("the timer of key \"{key:.200}\"");
+            let has_value = records.values.get(at).is_some();
+            let noun = if has_value { "item" } else { "timer" };
+            return format!("the {noun} of key \"{key:.200}\"");
         }
         format!(
             "the record at offset {} of {}",

@@ -67,6 +67,7 @@ pub use lake::status::{LakeContent, LakeStatus, LakeTable};
 pub use lake::{LakeErasure, LakeRead, LakeRebuild, LakeSpec, LakeTask, LakeWriter};
 pub use millstream_record::{Failure, Outcome, Output};
 pub use origins::{Origin, Origins};
+pub use output::dead_letters::dead_letter_options;
 pub use output::partitioner::partition_for_key as partition_of;
 pub use own_headers::keep_own_headers;
 pub use ports::functions::{
@@ -92,7 +93,7 @@ pub use source::{
 pub use stateful::{
     BatchDecoder, ColumnNames, Condition, Decoded, DiskOperator, DiskUsage, Fate, Frontier,
     Horizon, InputEnds, InputPartition, InputTime, MergedBatch, MergedResult, MergedStop,
-    MissingRows, QueryStatus, Rejection, StateLayout, StateSink, StatefulInput, StatefulMode,
+    MissingRows, Page, QueryStatus, Rejection, StateLayout, StateSink, StatefulInput, StatefulMode,
     StatefulOperator, StatefulOutput, StatefulPlan, StoredState, TimeChange, TimerOperator,
     ViewCommit, Waiting, WithTimers, committed_state, committed_waiting, stored_shards,
 };

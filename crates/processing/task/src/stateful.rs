@@ -50,7 +50,7 @@ pub use column_names::ColumnNames;
 pub use frontier::Frontier;
 pub use horizon::Horizon;
 pub use identity::{Fate, StateLayout, StoredState};
-pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
+pub use merged::{MergedBatch, MergedResult, MergedStop, Page, WithTimers};
 pub use operator::{
     BatchDecoder, Condition, Decoded, DiskOperator, DiskUsage, Rejection, StateSink,
     StatefulOperator, TimeChange, TimerOperator,
@@ -91,6 +91,9 @@ pub struct QueryStatus {
     pub is_closing: bool,
     /// Number of rows that were left out for their event time; `None` without a lateness.
     pub late_rows: Option<u64>,
+    /// Number of them that their topic no longer has. The host counts them with the lag.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub late_rows_deleted: Option<u64>,
     /// Their share of all rows of the inputs with an event time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub late_percent: Option<serde_json::Number>,

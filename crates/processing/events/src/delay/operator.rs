@@ -377,6 +377,7 @@ impl TimerOperator for Holder {
             // A record gets the time of its delivery.
             frontier: None,
             with_timers: has_fired.then_some(pass.seen),
+            page: None,
             outcome: Outcome {
                 outputs: vec![pass.output],
                 failures: pass.failures,

@@ -250,8 +250,11 @@ impl Run {
             None => (0..result.taken as u32).map(Some).collect(),
         };
         let input = |at: usize| indexes[at].map(|at| batch.records.offsets[at as usize]);
-        self.rows
-            .extend(rows_of(result.outcome, indexes.len(), input));
+        let rows = match result.page.filter(|page| !page.items.is_empty()) {
+            Some(page) => rows_of(page.outcome, page.items.len(), |_| None),
+            None => rows_of(result.outcome, indexes.len(), input),
+        };
+        self.rows.extend(rows);
         self.operator.flush(self.now, &mut |_, _| {}).await?;
         self.operator.commit();
         let Some(all) = result.with_timers else {

@@ -16,7 +16,7 @@ use millstream_record::{Columns, Outcome};
 use millstream_task::keyed::{DEADLINE, Disk, Entry, Index, Store, unreadable};
 use millstream_task::{
     Condition, Deployment, DiskOperator, DiskUsage, Error, Frontier, InputPartition, MergedBatch,
-    MergedResult, MergedStop, OperatorError, Origins, Rejection, StateSink, StatefulOperator,
+    MergedResult, MergedStop, OperatorError, Origins, Page, Rejection, StateSink, StatefulOperator,
     TimeChange, TimerOperator,
 };
 use millstream_types::{ErrorKind, TimestampMs, TopicId};
@@ -124,8 +124,13 @@ impl StatefulFunction {
         self.summary.clock.frontier(&self.options, next_timer)
     }
 
-    /// Calls the guest, and changes nothing.
-    async fn call(&self, input: &Input<'_>, call: Call<'_>) -> Result<Processed, Rejection> {
+    /// Calls the guest, and changes nothing. With a `page`, that gets the outputs.
+    async fn call(
+        &self,
+        input: &Input<'_>,
+        call: Call<'_>,
+        page: Option<&mut Page>,
+    ) -> Result<Processed, Rejection> {
         let values = call.states.iter().filter_map(|state| state.value);
         let bytes = values.map(<[u8]>::len).sum::<usize>() as u64;
         if call.states.len() > 1 && bytes > self.spec.limits.memory_bytes / MEMORY_SHARES {
@@ -139,7 +144,10 @@ impl StatefulFunction {
             tables: Some(tables),
             ..call
         };
-        let called = self.caller.call(input, &call).await;
+        let called = match page {
+            Some(page) => self.caller.poll(input, &call, page).await,
+            None => self.caller.call(input, &call).await,
+        };
         // The guest has trapped at this error, which no record has caused.
         if let Some(error) = self.tables.take_error() {
             return Err(rejection(error.into()));

@@ -63,10 +63,23 @@ pub struct MergedResult {
     /// Outputs in order, and the failures after which the task continues. It refers to
     /// `with_timers` if that is set, and otherwise to the batch.
     pub outcome: Outcome,
+    /// Set for a polling source that continues after failures. It has the outputs then, and
+    /// `outcome` only the failures of timers, which fire again.
+    pub page: Option<Page>,
     /// Times that the results of its timers can still have, if these follow event time.
     pub frontier: Option<super::Frontier>,
     /// Reason why the task stops after the taken records.
     pub stop: Option<MergedStop>,
+}
+
+/// The rows that the timers of a polling source have written. Each is an *item*, to which the error
+/// policy applies as to an input record, so that a bad one does not hold back the source's position.
+#[derive(Debug, Default)]
+pub struct Page {
+    /// The rows as the function has written them.
+    pub items: Columns,
+    /// The output or the failure of each item.
+    pub outcome: Outcome,
 }
 
 /// Records with the timers that have fired between them.

@@ -6,14 +6,14 @@ use super::cursors::{BatchLimits, Cursor, take_merged};
 use super::merge::Choice;
 use super::mode::{Mode, Reading};
 use super::task::{StatefulTask, TICK};
-use super::{MergedBatch, MergedResult, MergedStop};
+use super::{MergedBatch, MergedResult, MergedStop, Page};
 use crate::context::Halt;
 use crate::output::handle::TaskHandle;
 use crate::pipeline::Pipeline;
 use crate::script::split_stack;
-use crate::{CommittedOffset, DeploymentKey, Failure, Origins, Outcome};
+use crate::{CommittedOffset, DeploymentKey, Failure, OperatorError, Origins, Outcome};
 use millstream_record::Columns;
-use millstream_types::{Offset, TimestampMs};
+use millstream_types::{ErrorKind, Offset, TimestampMs};
 
 /// Index of a cursor in a batch, with its position after that batch.
 type Part = (usize, Offset);
@@ -309,6 +309,9 @@ impl<T: TimerMode> StatefulTask<'_, T> {
         };
         let origin = |input: u32| origins[input as usize] as usize;
         T::count(&handles, &origins, &result);
+        if let Some(page) = result.page {
+            return write_page(handles[0], page, result.outcome.failures).await;
+        }
         let Outcome {
             outputs,
             mut failures,
@@ -339,6 +342,23 @@ impl<T: TimerMode> StatefulTask<'_, T> {
         }
         Ok(())
     }
+}
+
+/// Writes the items of a polling source. A timer that has failed gives nothing up, so it is no dead
+/// letter: the source is at the same position, and retries.
+async fn write_page(handle: &TaskHandle, page: Page, timers: Vec<Failure>) -> Result<(), Halt> {
+    if let Some(failure) = timers.first() {
+        let (cause, stack) = split_stack(&failure.message);
+        let message = format!(
+            "its timer has failed, so it stays at its position and tries again: {cause}; if one item of the page is the cause, catch that error in the function{stack}"
+        );
+        let error = OperatorError::new(ErrorKind::Guest, message);
+        handle.report().retrying(error);
+    } else {
+        handle.progress.recovered();
+    }
+    let stop = handle.write_results(&page.items, page.outcome).await?;
+    stop.map_or(Ok(()), |(_, error)| Err(Halt::Failed(error)))
 }
 
 /// Effect of one call of the operator.

@@ -9,14 +9,14 @@ use crate::{Input, caller};
 use millstream_record::{Columns, Failure, Outcome};
 use millstream_task::keyed::Index;
 use millstream_task::{
-    Error, ErrorPolicy, MergedBatch, MergedResult, MergedStop, Rejection, partition_of,
+    Error, ErrorPolicy, MergedBatch, MergedResult, MergedStop, Page, Rejection, partition_of,
 };
 use millstream_types::{ErrorKind, PartitionIndex, TimestampMs, TopicPartition};
 use millstream_wasm::{Call, NO_STATE, Processed, State, StateChange};
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 
-/// Pause of a polling source after a failure that its error policy skips.
+/// Pause of a polling source after its timer has failed, unless its error policy stops it.
 const SOURCE_RETRY_MS: i64 = 10_000;
 /// Number of timers in a batch, in addition to two for each record.
 const TIMERS_MAX: usize = 4096;
@@ -262,6 +262,7 @@ impl StatefulFunction {
             len_max: usize::MAX,
             suspects: 0,
         };
+        let mut page = (self.spec.is_source() && !self.stops_at_failures()).then(Page::default);
         let taken = loop {
             match schedule.next(limit.len_max) {
                 Step::Records(records) => {
@@ -278,8 +279,8 @@ impl StatefulFunction {
                     results.add_records(called.outcome, &records, &processed);
                 }
                 Step::Timers(timers) => {
-                    let called = self.call_timers(context, &schedule, &timers).await;
-                    let Some(called) = limit.settle(called, timers.len())? else {
+                    let called = self.call_timers(context, &schedule, &timers, page.as_mut());
+                    let Some(called) = limit.settle(called.await, timers.len())? else {
                         continue;
                     };
                     if let Some(first) = self.stopping(&called) {
@@ -297,7 +298,9 @@ impl StatefulFunction {
             }
         };
         let changes = schedule.into_changes().collect();
-        Ok((results.finish(&keys.distinct, taken), changes))
+        let mut result = results.finish(&keys.distinct, taken);
+        result.page = page;
+        Ok((result, changes))
     }
 
     /// Returns the failure of a call at which the task stops.
@@ -364,7 +367,7 @@ impl StatefulFunction {
             states: &states,
             ..Call::default()
         };
-        let mut processed = self.call(input, call).await?;
+        let mut processed = self.call(input, call, None).await?;
         changes.extend(processed.states.drain(..).map(|change| Change {
             key: keys[change.index as usize],
             record: passed.get(change.input as usize).map_or(0, |at| *at as u32),
@@ -378,6 +381,7 @@ impl StatefulFunction {
         context: &Context<'_>,
         schedule: &Schedule<'_>,
         timers: &[Timer],
+        page: Option<&mut Page>,
     ) -> Result<Processed, Rejection> {
         let records = timer_records(context.keys, timers);
         let cleared = |timer: &Timer| State {
@@ -402,7 +406,7 @@ impl StatefulFunction {
             ..Call::default()
         };
         let input = Input::raw(&records);
-        self.call(&input, call).await
+        self.call(&input, call, page).await
     }
 
     fn settle_timers(
