@@ -41,6 +41,10 @@ impl Connector for FileSource {
     fn check(&self, settings: &Settings) -> Result<(), Error> {
         settings.check()
     }
+
+    fn keeps_rows(&self, settings: &Settings) -> bool {
+        !settings.follow
+    }
 }
 
 impl Source for FileSource {

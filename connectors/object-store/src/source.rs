@@ -54,6 +54,10 @@ impl Connector for ObjectStoreSource {
         settings.check()
     }
 
+    fn keeps_rows(&self, _: &Settings) -> bool {
+        true
+    }
+
     async fn probe(&self, settings: &Settings, _: &SetupContext) -> Vec<Finding> {
         let probed = async { listing::probe(&Bucket::open(&settings.address)?, settings).await };
         let findings = probed.await;

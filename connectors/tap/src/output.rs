@@ -13,7 +13,6 @@ use millstream_connector_database::source::{
 };
 use millstream_record::Columns;
 use millstream_schema::{key_subject, value_subject};
-use millstream_task::object::TopicNeed;
 use millstream_task::{INITIAL_HEADER, REPEAT_HEADER, TopicCopy};
 use millstream_types::ErrorKind;
 use serde_json::value::RawValue;
@@ -96,8 +95,9 @@ impl Output {
         );
         self.check_key(session, &key)?;
         let is_new = registered.is_none() || context.handle.topic_id(&self.topic).is_none();
-        let options = if key.is_empty() {
-            TopicNeed::COMPLETE_OPTIONS
+        // Rows without a key are endless events, which get the node's retention.
+        let options: &[(&str, &str)] = if key.is_empty() {
+            &[]
         } else {
             Format::Row.topic_options()
         };

@@ -601,8 +601,12 @@ def project():
     code, text = apply("replay.sh")
     assert code == 0, text
     equal(sql("SELECT * FROM names ORDER BY name"), [{"name": "a", "people": 1}, {"name": "b", "people": 1}])
-    for stream, policy in [("people", "compact"), ("clicks", "retention.ms")]:
-        contains(run(f"topic describe {tap.name}.{stream} -o json"), policy)
+    undeclared = Tap("singer", "undeclared", {"people": PEOPLE, "clicks": PEOPLE}, ["clicks"])
+    undeclared.rows(person(1)).state().rows(person(1), stream="clicks").state("clicks").create().wait()
+    for name in (tap.name, undeclared.name):
+        options = lambda stream: json.loads(run(f"topic describe {name}.{stream} -o json"))["configs"]
+        equal(options("people")["cleanup.policy"], "compact")
+        equal(options("clicks"), {})
     equal(len(tap.records("clicks")), 1)
     contains(apply("replay.sh")[1], "no changes")
 

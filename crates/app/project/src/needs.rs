@@ -7,13 +7,39 @@ use super::{Id, Kind};
 use millstream_command::Error;
 use millstream_command::http::rows;
 use millstream_connect::FindingCause;
-use millstream_operations::{ExportedObject, RefillSpec};
-use millstream_task::object::{Refill, TopicNeed};
+use millstream_operations::{Action, ExportedObject, FieldChange, RefillSpec};
+use millstream_task::object::{Flow, Refill, TopicNeed};
 use reqwest::Method;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
+
+/// A source that needs options in the topics that it fills.
+struct Writer {
+    id: String,
+    flow: Flow,
+    /// Set if it runs a tap.
+    is_program: bool,
+}
+
+impl Writer {
+    /// Returns whether a declared topic gets the options that keep rows without a key. Except for a
+    /// captured table, an existing topic only keeps those that it has. A tap's rows are events.
+    fn keeps_keyless_rows(&self, topic: &Step) -> bool {
+        let is_removed = |field: &FieldChange| {
+            let mut options = TopicNeed::COMPLETE_OPTIONS.iter();
+            field.new.is_null()
+                && options.any(|&(name, value)| field.path == name && field.old == value)
+        };
+        let declared = topic.object.as_ref();
+        let is_unstated = declared.is_some_and(|it| it.spec["configs"]["retention.ms"].is_null());
+        let is_new = topic.change.action == Action::Create;
+        let is_captured = !self.flow.keeps_rows && !self.is_program;
+        is_captured
+            || self.flow.keeps_rows && is_new && is_unstated
+            || topic.change.fields.iter().any(is_removed)
+    }
+}
 
 /// Adds the options that their writers need to the declared topics. With `may_probe`, the
 /// node may connect to the addresses of sources that are not stored yet.
@@ -25,17 +51,25 @@ pub async fn add_options(
 ) -> Result<(), Error> {
     for at in 0..steps.len() {
         let id = Some(&steps[at].id).filter(|id| id.kind == Kind::Topic);
-        let needed = id.and_then(|id| needed_options(&id.to_string(), steps, stored));
-        let Some((writer, mut options)) = needed.filter(|_| steps[at].change.error.is_none())
-        else {
+        let found = id.and_then(|id| writer_of(&id.to_string(), steps, stored));
+        let Some(found) = found.filter(|_| steps[at].change.error.is_none()) else {
             continue;
         };
+        let writer = found.id.as_str();
+        let mut options = found.flow.options.clone();
         let source = steps
             .iter()
             .find(|one| may_probe && one.id.to_string() == writer);
-        let has_key = has_key(survey, &steps[at].id.name, source).await?;
+        let has_key = if found.flow.keeps_rows {
+            Some(false)
+        } else {
+            has_key(survey, &steps[at].id.name, source).await?
+        };
         let is_keyless = has_key == Some(false);
         if is_keyless {
+            if !found.keeps_keyless_rows(&steps[at]) {
+                continue;
+            }
             let complete = TopicNeed::COMPLETE_OPTIONS.iter();
             options = complete
                 .map(|&(name, value)| (name.to_owned(), value.to_owned()))
@@ -113,24 +147,27 @@ async fn has_key(
     Ok(lacks_key.then_some(false))
 }
 
-/// Returns the writer of `topic/NAME` that needs options, and those options.
-fn needed_options(
-    topic: &str,
-    steps: &[Step],
-    stored: &[ExportedObject],
-) -> Option<(String, BTreeMap<String, String>)> {
-    // The topic of a table is PREFIX.SCHEMA.TABLE, and that of a program's stream PREFIX.STREAM.
-    let fills_table = |spec: &Value, writes: &[String]| {
-        (topic.matches('.').count() > 1 || spec["settings"]["program"].is_string())
-            && fills(spec, writes, topic)
+/// Returns the writer of `topic/NAME` that needs options.
+fn writer_of(topic: &str, steps: &[Step], stored: &[ExportedObject]) -> Option<Writer> {
+    let writer = |id: String, spec: &Value, writes: &[String], flow: &Flow| {
+        let is_program = spec["settings"]["program"].is_string();
+        // The topic of a table is PREFIX.SCHEMA.TABLE, and that of a program's stream PREFIX.STREAM.
+        let is_table = (topic.matches('.').count() > 1 || is_program) && !flow.options.is_empty();
+        ((is_table || flow.keeps_rows) && fills(spec, writes, topic)).then(|| Writer {
+            id,
+            flow: flow.clone(),
+            is_program,
+        })
     };
-    let declared = steps.iter().filter_map(|one| {
-        let writes = fills_table(&one.object.as_ref()?.spec, &one.change.writes);
-        writes.then(|| (one.id.to_string(), one.change.flow.options.clone()))
+    let declared = steps.iter().find_map(|one| {
+        let spec = &one.object.as_ref()?.spec;
+        let change = &one.change;
+        writer(one.id.to_string(), spec, &change.writes, &change.flow)
     });
-    let stored = stored.iter().filter(|it| fills_table(&it.spec, &it.writes));
-    let mut all = declared.chain(stored.map(|it| (it.id(), it.flow.options.clone())));
-    all.find(|(_, options)| !options.is_empty())
+    declared.or_else(|| {
+        let mut all = stored.iter();
+        all.find_map(|it| writer(it.id(), &it.spec, &it.writes, &it.flow))
+    })
 }
 
 /// Adds a problem for each table that can't be emptied, or whose key does not fit its new topic.

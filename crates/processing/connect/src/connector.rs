@@ -235,6 +235,13 @@ pub trait Connector: Send + Sync + 'static {
         &[]
     }
 
+    /// Returns whether a source reads stored rows once, unlike endless events. A topic that is created
+    /// for it then has no retention, because nothing would read the rows again.
+    fn keeps_rows(&self, settings: &Self::Settings) -> bool {
+        let _ = settings;
+        false
+    }
+
     /// Returns the table, index or key prefix to which a sink writes a topic, without I/O. A sink
     /// that does not implement [`Self::empty`] returns `None`.
     fn target(&self, settings: &Self::Settings, topic: &str) -> Option<SinkTarget> {

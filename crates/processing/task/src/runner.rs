@@ -13,6 +13,7 @@ use crate::input::latest;
 use crate::input::pattern::Subscription;
 use crate::input::start;
 use crate::notes::Notes;
+use crate::output::dead_letters;
 use crate::output::handle::{Job, TaskHandle};
 use crate::repeats::RepeatFilter;
 use crate::source::barriers::Barrier;
@@ -299,8 +300,8 @@ impl Runner {
         let of_outputs = chosen.unwrap_or(partitions);
         self.retry(|| start::create_topics(&self.context, &plan.outputs, of_outputs, &inputs))
             .await?;
-        let dead_letters = plan.dead_letter_topic.as_slice();
-        self.retry(|| start::create_topics(&self.context, dead_letters, partitions, &[]))
+        let letters = plan.dead_letter_topic.as_deref();
+        self.retry(|| dead_letters::create(&self.context, letters, partitions))
             .await?;
         let job = Arc::new(Job {
             repeats: self.repeats.clone(),
@@ -578,14 +579,16 @@ impl Runner {
             head.dead_letter_topic.clone_from(&plan.dead_letter_topic);
             head.progress = plan.outputs.is_empty().then(crate::SourceProgress::default);
         });
-        let written: Vec<String> = plan
-            .outputs
-            .iter()
-            .chain(&plan.dead_letter_topic)
-            .cloned()
-            .collect();
+        if self.kind.footprint(&self.deployment).behavior.keeps_rows {
+            let topics = self.context.topics.as_ref();
+            self.retry(|| start::create_complete(topics, &plan.outputs, plan.partitions))
+                .await?;
+        }
         let partitions = plan.partitions;
-        self.retry(|| start::create_topics(&self.context, &written, partitions, &[]))
+        self.retry(|| start::create_topics(&self.context, &plan.outputs, partitions, &[]))
+            .await?;
+        let letters = plan.dead_letter_topic.as_deref();
+        self.retry(|| dead_letters::create(&self.context, letters, partitions))
             .await?;
         let job = Arc::new(SourceJob {
             context: self.context.clone(),

@@ -40,6 +40,7 @@ pub(crate) trait ErasedType: Send + Sync {
     fn program(&self, settings: &Value) -> Option<String>;
     async fn form(&self, program: &str, programs: &Programs) -> Result<Option<Value>, Error>;
     fn topic_options(&self, settings: &Value) -> BTreeMap<String, String>;
+    fn keeps_rows(&self, settings: &Value) -> bool;
     fn claim(&self, settings: &Value) -> Option<String>;
     fn target(&self, settings: &Value, topic: &str) -> Option<SinkTarget>;
     async fn probe(&self, settings: &Value, context: &SetupContext) -> Result<Vec<Finding>, Error>;
@@ -192,6 +193,10 @@ impl<C: Connector> ErasedType for Registered<C> {
         options
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect()
+    }
+
+    fn keeps_rows(&self, settings: &Value) -> bool {
+        parse(settings).is_ok_and(|settings| self.connector.keeps_rows(&settings))
     }
 
     fn claim(&self, settings: &Value) -> Option<String> {

@@ -46,6 +46,7 @@ impl ObjectKind for ConnectorTypes {
         let flow = &mut footprint.behavior;
         flow.reads_stored = spec.from != StartAt::Latest;
         flow.sends_stored = !footprint.inputs.is_empty();
+        flow.keeps_rows = known.is_some_and(|known| known.keeps_rows(settings));
         flow.options = known
             .map(|known| known.topic_options(settings))
             .unwrap_or_default();

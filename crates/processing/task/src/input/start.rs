@@ -92,6 +92,23 @@ pub(crate) async fn create_topics(
     Ok(())
 }
 
+/// Creates the missing outputs of a source with options that keep every record.
+pub(crate) async fn create_complete(
+    topics: &dyn Topics,
+    names: &[String],
+    partitions: i32,
+) -> Result<(), Error> {
+    let configs: BTreeMap<String, String> = crate::object::TopicNeed::COMPLETE_OPTIONS
+        .iter()
+        .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
+    for name in names {
+        topics.check_writable(name)?;
+        create_topic(topics, name, partitions, &configs).await?;
+    }
+    Ok(())
+}
+
 /// Creates an output topic unless it exists.
 pub(crate) async fn create_topic(
     topics: &dyn Topics,

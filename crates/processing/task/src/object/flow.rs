@@ -32,6 +32,9 @@ pub struct Flow {
     pub targets: BTreeMap<String, String>,
     /// Options that its outputs need if their rows have keys.
     pub options: BTreeMap<String, String>,
+    /// Set if its outputs are the only copy of rows that it reads once, so new ones never expire.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_rows: bool,
     /// Objects of which it stores a copy, as `KIND/NAME`. It changes with them.
     pub copies: Vec<String>,
     /// Set if a new object reads the records that its inputs have already.
