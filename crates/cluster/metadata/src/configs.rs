@@ -227,6 +227,13 @@ pub fn check_topic(
             reason: reason.to_owned(),
         })
     };
+    // An older node could not replay the option.
+    let is_upgraded = image.feature_level() >= crate::features::LEVEL_OF_SAFE_DEFAULTS;
+    if overrides.contains_key("retention.from.arrival") && !is_upgraded {
+        return refuse(
+            "retention.from.arrival can't be set until all nodes run this version; finish the upgrade first",
+        );
+    }
     if config.remote_storage_enable && config.compact {
         return refuse(
             "remote.storage.enable can't be true for a compacted topic, which stays on the disks; the backup or lake.enable=true keeps a copy of it in the object store",

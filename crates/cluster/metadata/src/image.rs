@@ -661,6 +661,9 @@ impl Image {
                 .entry(name.to_owned())
                 .or_insert_with(|| value.to_owned());
         }
+        for (name, value) in crate::cold_retention::options(self, overrides) {
+            merged.insert(name.to_owned(), value);
+        }
         Ok(TopicConfig::parse(&merged)?)
     }
 }

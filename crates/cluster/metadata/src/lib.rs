@@ -15,6 +15,7 @@ pub mod beginnings;
 pub mod brokers;
 pub mod bucket;
 pub mod client_metrics;
+pub mod cold_retention;
 mod command;
 pub mod configs;
 pub mod dead_letter_topics;

@@ -7,7 +7,7 @@ pub use effective::{OptionInEffect, node_options, topic_options};
 use crate::config::{NodeOption, REPLICATION_FACTOR};
 use millstream_metadata::client_metrics::OPTIONS;
 use millstream_metadata::configs::{MIN_IN_SYNC, tiered_default};
-use millstream_metadata::{Image, automatic_factor, default_min_isr};
+use millstream_metadata::{Image, automatic_factor, cold_retention, default_min_isr};
 use millstream_types::{
     BROKER_CONFIGS, BROKER_THROTTLES, BrokerId, ConfigDef, ConfigType, GROUP_CONFIGS,
     ListenerOption, TOPIC_CONFIGS,
@@ -151,6 +151,14 @@ pub(crate) fn of_topic(
         && let Some(view) = views.iter_mut().find(|view| view.definition_name == name)
     {
         set_default(view, default.to_owned());
+    }
+    for (name, value) in cold_retention::options(image, overrides) {
+        let found = views.iter_mut().find(|view| view.definition_name == name);
+        if let Some(view) = found.filter(|view| view.source != Source::Topic) {
+            view.value = Some(value);
+            view.source = Source::Default;
+            view.synonyms.clear();
+        }
     }
     with_automatic_defaults(views, replicas)
 }

@@ -22,7 +22,7 @@ FILES = {
     "project.toml": """name = "lab"
 [topic.events]
 partitions = 3
-configs = { "remote.storage.enable" = "true", "segment.bytes" = "1048576", "local.retention.ms" = "1000" }
+configs = { "remote.storage.enable" = "true", "segment.bytes" = "1048576", "retention.ms" = "604800000", "local.retention.ms" = "1000" }
 [function.copy]
 source = "functions/copy.js"
 inputs = ["events"]

@@ -3,7 +3,7 @@
 
 use super::{Source, View, layers, of_broker, of_topic};
 use crate::config::NodeOption;
-use millstream_metadata::{Image, automatic_factor};
+use millstream_metadata::{Image, automatic_factor, cold_retention};
 use millstream_types::{BrokerId, ConfigDef, TOPIC_CONFIGS};
 use std::collections::BTreeMap;
 
@@ -44,10 +44,12 @@ pub fn topic_options(
         found.map(|(_, source)| *source)
     };
     let views = of_topic(image, overrides, replicas).into_iter();
+    let cold = cold_retention::options(image, overrides);
     let option = |(view, definition): (View, &ConfigDef)| {
+        let is_replaced = cold.iter().any(|(name, _)| *name == definition.name);
         let inherited = definition
             .inherited()
-            .filter(|_| view.source != Source::Topic)
+            .filter(|_| view.source != Source::Topic && !is_replaced)
             .find_map(|(name, _)| Some((name, source_of(name)?)));
         let mut option = OptionInEffect::from(view);
         if let Some((name, source)) = inherited {
