@@ -105,7 +105,7 @@ def create_tables():
     run(f"link create old --url {SERVERS['source_kafka']} --topics linked --registry http://{SERVERS['source_http']}")
     until_copied("linked")
     sql("CREATE TABLE probe (id int)")
-    run("topic alter probe -c retention.ms=1000")
+    run("topic alter probe -c retention.ms=1000 -c retention.from.arrival=false")
     for table, columns in COLUMNS.items():
         for execute in (postgres, mysql, sql):
             execute(f"CREATE TABLE {table} {columns}; INSERT INTO {table} {VALUES}")

@@ -28,6 +28,8 @@ fn start(users: &[(&str, &str)], settings: &[&str]) -> (Node, Kafka) {
         &format!("sasl.users={}", entries.join(",")),
         // Kafka has no audit topic.
         "audit.log.enable=false",
+        // `retained.py` makes records expire by their timestamps.
+        "log.retention.from.arrival=false",
         "allow.anonymous.clients=true",
         "allow.outdated.logins=true",
         // Kafka's share groups deliver a released record at once, and write no dead letters.

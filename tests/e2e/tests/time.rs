@@ -1,5 +1,6 @@
 //! Wrong clocks, gaps in the input, and a year of a pipeline.
 
+mod retention;
 mod year;
 
 use millstream_e2e::{Cluster, Node, binary, eventually, run_program};
@@ -256,7 +257,10 @@ fn a_gap_is_accepted_with_the_state_and_no_state_is_deleted_unasked() {
 fn a_position_that_cannot_be_read_keeps_records_and_is_a_problem() {
     let mut cluster = Cluster::start(3, &[FREQUENT_RETENTION]);
     let node = &cluster.nodes[0];
-    ok(node, "topic create old -p 1 --replicas 3");
+    ok(
+        node,
+        "topic create old -p 1 --replicas 3 -c retention.from.arrival=false",
+    );
     sql(
         node,
         "CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM old",

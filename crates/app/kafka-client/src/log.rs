@@ -284,6 +284,12 @@ impl Topics for Log {
             .await
     }
 
+    /// Kafka does not have the option.
+    fn expires_by_timestamp(&self, topic: &TopicView) -> bool {
+        let option = topic.configs.get("retention.from.arrival");
+        option.is_none_or(|value| value == "false")
+    }
+
     fn retention_ms(&self, topic: &TopicView) -> Option<i64> {
         let option = |name: &str| topic.configs.get(name);
         let expires = option("cleanup.policy")?.contains("delete")

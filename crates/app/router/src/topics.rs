@@ -385,6 +385,17 @@ impl Topics for Router {
         Ok(figures.with_waiting(offsets))
     }
 
+    async fn readable_bytes(&self, topic: &TopicView) -> u64 {
+        let probe = |partition| Measure {
+            partition,
+            offsets: Offset::ZERO..Offset::ZERO,
+            count_time: Duration::ZERO,
+        };
+        let probes = Vec::from_iter(topic.topic_partitions().map(probe));
+        let all = self.probe(probes).await.into_iter().flatten();
+        all.map(|figures| figures.readable_bytes).sum()
+    }
+
     async fn read(
         &self,
         partition: TopicPartition,
@@ -462,6 +473,12 @@ impl Topics for Router {
             refused.extend(check.refusals(target, records).await.unwrap_or_default());
         }
         refused.into_iter().collect()
+    }
+
+    fn expires_by_timestamp(&self, topic: &TopicView) -> bool {
+        let image = self.quorum.image();
+        let known = image.topic(topic.id);
+        known.is_some_and(|known| !known.config.retention_from_arrival)
     }
 
     fn retention_ms(&self, topic: &TopicView) -> Option<i64> {

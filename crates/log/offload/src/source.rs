@@ -1,6 +1,7 @@
 //! Access to a partition for tiered storage.
 
 use async_trait::async_trait;
+use millstream_metadata::features::LEVEL_OF_SAFE_DEFAULTS;
 use millstream_partition::{Error as PartitionError, PartitionHandle};
 use millstream_quorum::Handle as Quorum;
 use millstream_storage::{ClosedSegment, Epochs, Log, Removal};
@@ -98,6 +99,10 @@ impl SegmentSource for PartitionSource {
             .closed_segments()
             .await
             .map_err(|error| self.failed(&error))
+    }
+
+    fn may_store_arrival(&self) -> bool {
+        self.quorum.image().feature_level() >= LEVEL_OF_SAFE_DEFAULTS
     }
 
     fn set_tiered_to(&self, offset: Offset) {

@@ -379,8 +379,7 @@ async fn producer_state_outlives_its_records() {
     for is_asked_for in [true, false] {
         let disk = Arc::new(SimDisk::new());
         let mut world = Simulation::new(1);
-        // The timestamps of the producers are from 1970.
-        let node = Node::start(&disk, image(&[("retention.ms", "60000")])).await;
+        let node = Node::start(&disk, image(&[("retention.ms", "1")])).await;
         for _ in 0..20 {
             world.write(&node.t0()).await;
         }
@@ -388,6 +387,7 @@ async fn producer_state_outlives_its_records() {
         if is_asked_for {
             assert_eq!(node.t0().delete_records(Offset::NONE).await.unwrap(), end);
         } else {
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
             node.partitions.retain_now().await;
         }
         assert_eq!((node.t0().bounds().log_start, node.t0().size()), (end, 0));

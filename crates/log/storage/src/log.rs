@@ -171,6 +171,8 @@ pub struct ClosedSegment {
     pub size: u64,
     /// Largest timestamp in the segment, or -1 if no record has one.
     pub max_timestamp: TimestampMs,
+    /// Time at which all its records had arrived on this replica.
+    pub arrived: TimestampMs,
     /// Path of the `.log` file.
     pub log: PathBuf,
     /// Path of the producer snapshot at `next`, which may not exist.
@@ -337,6 +339,7 @@ impl Log {
                 next: after.base,
                 size: segment.size(),
                 max_timestamp: TimestampMs(segment.largest().await?.timestamp),
+                arrived: segment.arrived(),
                 log: segment.path().to_owned(),
                 producer_snapshot: names::file(&self.0.folder, after.base, Suffix::Snapshot),
             });

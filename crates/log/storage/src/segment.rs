@@ -1,5 +1,6 @@
 //! A segment: a `.log` file, its two indexes, and its state in memory.
 
+mod arrival;
 mod cleaned;
 mod count;
 mod damage;
@@ -68,6 +69,8 @@ struct Tail {
     /// Largest timestamp of the first batch. `segment.ms` starts there.
     first_timestamp: Option<i64>,
     created: TimestampMs,
+    /// See [`Segment::arrived`].
+    arrived: TimestampMs,
     bytes_since_entry: u64,
     recent: VecDeque<BatchPosition>,
 }
@@ -126,13 +129,15 @@ impl Segment {
             .open(&path, OpenMode::Append)
             .await
             .map_err(Error::io("open", &path))?;
+        let now = runtime.clock.now();
         let tail = Tail {
             size: log.len(),
             preallocation: Preallocation::none(log.len()),
             next: base,
             largest: None,
             first_timestamp: None,
-            created: runtime.clock.now(),
+            created: now,
+            arrived: arrival::stored(&*log).unwrap_or(now),
             bytes_since_entry: 0,
             recent: VecDeque::new(),
         };

@@ -4,7 +4,7 @@ mod model;
 mod simulation;
 pub mod stopping_disk;
 
-use crate::fixtures::id;
+use crate::fixtures::{id, id_in};
 use millstream_record::{BatchBuilder, Codec};
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_storage::{CleaningBudget, Log, Pace, Recovery};
@@ -12,6 +12,7 @@ use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicConfig};
 use simulation::Simulation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 const SEEDS: u64 = 120;
 const STEPS: usize = 60;
@@ -93,4 +94,52 @@ async fn only_segments_that_lose_records_are_written_again() {
     let cleaned = cleaned.unwrap().unwrap();
     assert_eq!((cleaned.records_read, cleaned.records_kept), (22, 21));
     assert_eq!(cleaned.bytes_written, cleaned.bytes_read / 22);
+}
+
+#[tokio::test]
+async fn the_time_of_arrival_outlasts_restarts_and_compactions() {
+    let runtime = Runtime::real();
+    let config = Arc::new(TopicConfig {
+        compact: true,
+        ..TopicConfig::default()
+    });
+    let budget = CleaningBudget {
+        memory_bytes: 1 << 16,
+        load: 0.9,
+        io_bytes: 1 << 16,
+    };
+    for (has_arrived_long_ago, start) in [(false, 0), (true, 3)] {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || {
+            let id = id_in(dir.path(), 0);
+            Log::open(runtime.clone(), id, config.clone(), Recovery::CLEAN)
+        };
+        let log = open().await.unwrap();
+        for key in [1, 1, 2] {
+            let mut builder = BatchBuilder::new(Codec::None);
+            builder.push(TimestampMs(1), Some(&[key]), Some(&[0; 1_000]), []);
+            let batch = builder.build(Offset(0), LeaderEpoch(0)).unwrap();
+            log.append(&[batch], LeaderEpoch(0)).await.unwrap();
+        }
+        log.roll().await.unwrap();
+        log.close(None).await.unwrap();
+        if has_arrived_long_ago {
+            let path = log.folder().join("00000000000000000000.log");
+            let file = std::fs::File::open(path).unwrap();
+            let time = UNIX_EPOCH + Duration::from_secs(86_400);
+            file.set_modified(time).unwrap();
+        }
+
+        let log = open().await.unwrap();
+        let pace = Pace::new(&runtime, runtime.tasks.shutdown(), 1e9);
+        let dirty = log.dirty(log.log_end()).await.unwrap().unwrap();
+        let producers = BTreeMap::new();
+        let cleaned = log.clean(&dirty, &producers, budget, &pace).await;
+        assert_eq!(cleaned.unwrap().unwrap().records_kept, 2);
+        log.close(None).await.unwrap();
+
+        let log = open().await.unwrap();
+        let kept = log.retained_from(runtime.clock.now(), log.log_end()).await;
+        assert_eq!(kept.unwrap(), Offset(start));
+    }
 }

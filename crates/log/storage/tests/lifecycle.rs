@@ -93,6 +93,7 @@ async fn a_quiet_segment_is_overdue_for_compaction_and_uploads() {
 async fn retention_moves_the_log_start_durably() {
     let (_, runtime, log) = open(TopicConfig {
         retention_ms: 1000,
+        retention_from_arrival: false,
         ..config()
     })
     .await;
@@ -122,6 +123,32 @@ async fn retention_moves_the_log_start_durably() {
         log.epochs().iter().collect::<Vec<_>>(),
         [(LeaderEpoch(0), closed[2].base)]
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_age_of_a_record_counts_from_its_arrival_at_the_earliest() {
+    const DAY_MS: i64 = 86_400_000;
+    // The timestamp and the last day of the record, both in days after its arrival.
+    for (timestamp, last_day) in [(-30, 7), (0, 7), (1, 8)] {
+        let (_, runtime, log) = open(TopicConfig::default()).await;
+        // The age of the segment does not count.
+        runtime.clock.sleep(Duration::from_secs(3_600)).await;
+        let arrived = runtime.clock.now().0;
+        append(&log, [arrived + timestamp * DAY_MS]).await;
+        let end = arrived + last_day * DAY_MS;
+        assert_eq!(retain(&log, end, 1).await, Offset(0), "{timestamp}");
+        assert_eq!(retain(&log, end + 1, 1).await, Offset(1), "{timestamp}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flow_of_records_with_one_old_timestamp_expires_too() {
+    let (_, runtime, log) = open(TopicConfig::default()).await;
+    for _ in 0..5 {
+        append(&log, [1]).await;
+        runtime.clock.sleep(Duration::from_secs(3 * 86_400)).await;
+    }
+    assert_eq!(retain(&log, runtime.clock.now().0, 5).await, Offset(3));
 }
 
 #[tokio::test]
@@ -195,6 +222,7 @@ async fn a_time_index_that_does_not_fit_is_rebuilt() {
 async fn an_empty_segment_keeps_the_end_of_an_expired_log() {
     let (disk, runtime, log) = open(TopicConfig {
         retention_ms: 1000,
+        retention_from_arrival: false,
         ..config()
     })
     .await;

@@ -40,6 +40,9 @@ pub struct Entry {
     pub max_timestamp: TimestampMs,
     /// Time of the last upload.
     pub uploaded: TimestampMs,
+    /// Time at which all records had arrived. The backup and earlier releases do not store it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub arrived: Option<TimestampMs>,
     /// Set if a segment has records, but no timestamps.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_undated: bool,
@@ -61,8 +64,13 @@ impl Entry {
         self.level > 0
     }
 
-    /// Time from which `retention.ms` counts. As on the local disk, records without timestamps
-    /// expire by the time of their write.
+    /// Returns a time at which all records had arrived.
+    pub(crate) fn arrival(&self) -> TimestampMs {
+        self.arrived.unwrap_or(self.uploaded)
+    }
+
+    /// Time from which `retention.ms` counts by Kafka's rule. As on the local disk, records without
+    /// timestamps expire by the time of their write.
     pub(crate) fn retention_time(&self) -> TimestampMs {
         if self.is_undated {
             self.uploaded.max(self.max_timestamp)
@@ -99,6 +107,7 @@ impl Entry {
 
     /// Sums up this entry and the following one. The result names no object.
     pub(crate) fn followed_by(self, next: Self) -> Self {
+        let has_arrival = self.arrived.is_some() || next.arrived.is_some();
         Self {
             base: self.base,
             end: next.end,
@@ -108,6 +117,7 @@ impl Entry {
             min_timestamp: self.min_timestamp.min(next.min_timestamp),
             max_timestamp: self.max_timestamp.max(next.max_timestamp),
             uploaded: self.uploaded.max(next.uploaded),
+            arrived: has_arrival.then(|| self.arrival().max(next.arrival())),
             is_undated: self.is_undated || next.is_undated,
             aborts_from: self.aborts_from.into_iter().chain(next.aborts_from).min(),
             has_snapshot: self.has_snapshot || next.has_snapshot,

@@ -133,6 +133,7 @@ impl Turn<'_> {
         let shared = self.shared;
         let log = self.source.log();
         let mut uploader = shared.uploader(&self.partition, log, from..closed.next);
+        uploader.entry.arrived = self.source.may_store_arrival().then_some(closed.arrived);
         match shared.runtime.disk.read(&closed.producer_snapshot).await {
             Ok(snapshot) => uploader.meta.snapshot = snapshot,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}

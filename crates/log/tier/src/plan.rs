@@ -40,8 +40,9 @@ pub fn local_end(
 pub struct Span {
     pub end: Offset,
     pub bytes: u64,
-    /// Time from which their age counts, or -1.
+    /// Time from which their age counts by Kafka's rule, or -1.
     pub time: TimestampMs,
+    pub arrived: TimestampMs,
 }
 
 impl From<&ClosedSegment> for Span {
@@ -50,6 +51,7 @@ impl From<&ClosedSegment> for Span {
             end: segment.next,
             bytes: segment.size,
             time: segment.max_timestamp,
+            arrived: segment.arrived,
         }
     }
 }
@@ -60,6 +62,7 @@ impl From<&Entry> for Span {
             end: entry.end,
             bytes: entry.bytes,
             time: entry.retention_time(),
+            arrived: entry.arrival(),
         }
     }
 }
@@ -69,6 +72,7 @@ impl From<&Entry> for Span {
 pub struct Expiry {
     ms: i64,
     bytes: i64,
+    counts_from_arrival: bool,
     now: TimestampMs,
     /// Bytes by which the remaining spans exceed the limit.
     excess: u64,
@@ -82,6 +86,7 @@ impl Expiry {
         Self {
             ms: limit(config.retention_ms),
             bytes: limit(config.retention_bytes),
+            counts_from_arrival: config.retention_from_arrival,
             now,
             excess: 0,
             end: Offset::ZERO,
@@ -97,8 +102,18 @@ impl Expiry {
         self.excess = u64::try_from(self.bytes).map_or(0, |limit| total.saturating_sub(limit));
     }
 
+    /// Returns the time from which the age of a span counts, or -1.
+    const fn time_of(&self, span: Span) -> i64 {
+        if self.counts_from_arrival && span.arrived.0 > span.time.0 {
+            span.arrived.0
+        } else {
+            span.time.0
+        }
+    }
+
     pub const fn is_old(&self, span: Span) -> bool {
-        self.ms >= 0 && span.time.0 >= 0 && self.now.0.saturating_sub(span.time.0) > self.ms
+        let time = self.time_of(span);
+        self.ms >= 0 && time >= 0 && self.now.0.saturating_sub(time) > self.ms
     }
 
     pub const fn is_excess(&self, span: Span) -> bool {
@@ -110,7 +125,7 @@ impl Expiry {
     pub const fn take(&mut self, span: Span) -> bool {
         if self.is_old(span) || self.is_excess(span) {
             self.end = span.end;
-        } else if span.bytes > 0 && (span.time.0 >= 0 || self.ms < 0) {
+        } else if span.bytes > 0 && (self.time_of(span) >= 0 || self.ms < 0) {
             return false;
         }
         self.excess = self.excess.saturating_sub(span.bytes);

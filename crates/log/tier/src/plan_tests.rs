@@ -10,6 +10,7 @@ fn local(base: i64, next: i64) -> ClosedSegment {
         next: Offset(next),
         size: 100,
         max_timestamp: TimestampMs(next),
+        arrived: TimestampMs(next),
         log: PathBuf::new(),
         producer_snapshot: PathBuf::new(),
     }
@@ -138,7 +139,7 @@ fn remote_retention_counts_the_whole_log() {
 
 #[test]
 fn a_segment_without_timestamps_does_not_stop_retention() {
-    let config = config(&[("retention.ms", "100")]);
+    let config = config(&[("retention.ms", "100"), ("retention.from.arrival", "false")]);
     let mut closed = [local(0, 10), local(10, 20), local(20, 30)];
     closed[1].max_timestamp = TimestampMs::NONE;
     let mut cold = cold();
@@ -157,5 +158,27 @@ fn a_segment_without_timestamps_does_not_stop_retention() {
             Some(Offset(local_to))
         );
         assert_eq!(remote_start(&cold, 0, at), Some(Offset(remote_to)));
+    }
+}
+
+#[test]
+fn cold_records_count_their_age_from_their_arrival() {
+    let config = config(&[("retention.ms", "100")]);
+    let entry = |arrived: Option<i64>| Entry {
+        arrived: arrived.map(TimestampMs),
+        uploaded: TimestampMs(80),
+        ..cold()[0]
+    };
+    // Without a stored arrival, the upload stands for it.
+    for (entry, time) in [
+        (entry(Some(5)), 10),
+        (entry(Some(50)), 50),
+        (entry(None), 80),
+        (entry(Some(50)).followed_by(entry(Some(60))), 60),
+        (entry(None).followed_by(entry(Some(60))), 80),
+    ] {
+        let start = |now| remote_start(&[entry], 0, (&config, TimestampMs(now)));
+        assert_eq!(start(time + 100), None, "{entry:?}");
+        assert_eq!(start(time + 101), Some(Offset(10)), "{entry:?}");
     }
 }

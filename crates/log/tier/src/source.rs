@@ -43,6 +43,11 @@ pub trait SegmentSource: Send + Sync {
     /// Closed segments, oldest first.
     async fn closed_segments(&self) -> Result<Vec<ClosedSegment>, Error>;
 
+    /// Returns whether all nodes know [`crate::Entry::arrived`].
+    fn may_store_arrival(&self) -> bool {
+        true
+    }
+
     /// Reports that everything below `offset` is in the store.
     fn set_tiered_to(&self, offset: Offset);
 

@@ -355,18 +355,31 @@ fn already_expired_records_cause_a_warning() {
             .concat(),
         )
     };
-    node.ok(&["topic", "create", "kept", "--config", "retention.ms=-1"]);
-    assert_eq!((import("kept"), import("lost")), (0, 1));
+    let create_with_kafkas_rule = |name: &str| {
+        node.ok(&[
+            "topic",
+            "create",
+            name,
+            "-c",
+            "retention.from.arrival=false",
+        ])
+    };
+    create_with_kafkas_rule("lost");
+    node.ok(&["topic", "create", "usual"]);
+    assert_eq!((import("kept"), import("usual"), import("lost")), (0, 0, 1));
     let copy = |to: &str| {
         let line =
             format!(r#"rule create {to} --topic kept --pattern {{"n":[1]}} --to-topic {to}"#);
         warned(&line.split(' ').collect::<Vec<_>>())
     };
     // A new output gets the retention of its input.
-    node.ok(&["topic", "create", "existing"]);
+    create_with_kafkas_rule("existing");
     assert_eq!((copy("new"), copy("existing")), (0, 1));
     let produce = |age: &str| warned(&["topic", "produce", "existing", &csv, "--timestamp", age]);
     assert_eq!((produce("6d"), produce("8d")), (0, 1));
+    node.ok(&["topic", "create", "new_one"]);
+    let old = ["topic", "produce", "new_one", &csv, "--timestamp", "8d"];
+    assert_eq!(warned(&old), 0);
 }
 
 #[test]

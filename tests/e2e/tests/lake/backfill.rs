@@ -9,6 +9,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 const RETENTION: &str = "log.retention.check.interval.ms=100";
+/// With this setting, the records of [`produce`] expire at once.
+const BY_TIMESTAMP: &str = "log.retention.from.arrival=false";
 const REPLACE: &str = "CREATE OR REPLACE MATERIALIZED VIEW";
 const HISTORY: &str = r#""events$history""#;
 
@@ -127,7 +129,7 @@ fn results_equal_a_twin_after_an_outage_a_kill_a_merge_and_an_erasure() {
         ("function", "f_events"),
     ];
     let size = 200 * millstream_testing::scale();
-    let mut lake = Lake::in_folder(&[RETENTION, "num.partitions=3"]);
+    let mut lake = Lake::in_folder(&[RETENTION, BY_TIMESTAMP, "num.partitions=3"]);
     let options = "-c lake.enable=true -c retention.hold.ms=0 -c retention.ms=-1 -c lake.snapshot.retention.ms=0";
     create(&lake.node, "events", options);
     create(&lake.node, "twin", "-c retention.ms=-1");
@@ -184,7 +186,7 @@ fn results_equal_a_twin_after_an_outage_a_kill_a_merge_and_an_erasure() {
 fn every_node_reads_the_history() {
     let store = tempfile::tempdir().unwrap();
     let url = format!("tier.url=file://{}", store.path().display());
-    let cluster = Cluster::start(3, &[RETENTION, &url, "num.partitions=3"]);
+    let cluster = Cluster::start(3, &[RETENTION, BY_TIMESTAMP, &url, "num.partitions=3"]);
     create(&cluster.nodes[0], "events", "-c lake.enable=true");
     archive(&cluster.nodes[0], 0..100);
     for (index, node) in cluster.nodes.iter().enumerate() {
@@ -198,7 +200,7 @@ fn every_node_reads_the_history() {
 
 #[test]
 fn a_replacement_reads_the_records_that_the_old_view_had_read() {
-    let lake = Lake::in_folder(&[RETENTION, "num.partitions=1"]);
+    let lake = Lake::in_folder(&[RETENTION, BY_TIMESTAMP, "num.partitions=1"]);
     let node = &lake.node;
     let shop = Shop(node);
     let view = |columns: &str, table: &str| format!("{REPLACE} v AS SELECT {columns} FROM {table}");
@@ -274,7 +276,7 @@ fn a_view_that_began_after_retention_is_replaced_without_a_table() {
 
 #[test]
 fn rows_without_bytes_give_a_warning_and_refuse_a_replacement() {
-    let mut node = Node::start(&[RETENTION, "num.partitions=1"]);
+    let mut node = Node::start(&[RETENTION, BY_TIMESTAMP, "num.partitions=1"]);
     let shop = Shop(&node);
     create(
         &node,
@@ -304,7 +306,7 @@ fn rows_without_bytes_give_a_warning_and_refuse_a_replacement() {
 
 #[test]
 fn a_project_starts_in_history_and_changes_its_view_without_a_loss() {
-    let node = &Node::start(&[RETENTION]);
+    let node = &Node::start(&[RETENTION, BY_TIMESTAMP]);
     create(node, "events", "-c lake.enable=true");
     archive(node, 0..10);
     let folder = node.folder().join("project");
@@ -334,7 +336,7 @@ fn a_project_starts_in_history_and_changes_its_view_without_a_loss() {
 
 #[test]
 fn shards_with_state_count_the_table_and_the_log() {
-    let lake = Lake::in_folder(&[RETENTION]);
+    let lake = Lake::in_folder(&[RETENTION, BY_TIMESTAMP]);
     let node = &lake.node;
     create(
         node,

@@ -32,6 +32,7 @@ fn check(lake: &Lake, seed: u64) {
     let store = Moto::settings(&format!("127.0.0.1:{}", relay.port()));
     let mut settings = vec![
         "log.retention.check.interval.ms=100",
+        "log.retention.from.arrival=false",
         "tier.interval.ms=100",
     ];
     settings.extend(store.iter().map(String::as_str));

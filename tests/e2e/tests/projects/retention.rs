@@ -102,10 +102,35 @@ fn unread_records_stay_until_a_limit() {
 }
 
 #[test]
+fn a_new_declared_topic_keeps_the_rows_of_a_file() {
+    let node = Node::start(&SETTINGS);
+    let folder = empty(&node);
+    let path = folder.write("rows.csv", "n\n1\n").path.join("rows.csv");
+    run(&folder, "topic create existing");
+    let mut tables = String::new();
+    let topics = [
+        ("fresh", "", json!("-1")),
+        ("stated", "configs.'retention.ms' = 9000", json!("9000")),
+        ("existing", "", json!(null)),
+    ];
+    for (name, options, _) in &topics {
+        tables.push_str(&format!(
+            "[topic.{name}]\n{options}\n[connector.{name}]\ntype = 'file'\ntopics = ['{name}']\nsettings.path = '{}'\n",
+            path.display()
+        ));
+    }
+    folder.declare(&tables).converge("apply --adopt");
+    for (name, _, retention) in topics {
+        let topic = folder.get(&format!("/v1/topics/{name}"));
+        assert_eq!(topic["configs"]["retention.ms"], retention, "{name}");
+    }
+}
+
+#[test]
 fn a_table_gets_an_import_with_old_timestamps() {
     let node = Node::start(&SETTINGS);
     let folder = empty(&node);
-    run(&folder, "topic create old -c lake.enable=true");
+    create_for_old(&folder, "old -c lake.enable=true");
     for _ in 0..2 {
         write_old(&folder, "old");
         run(&folder, "lake commit old");
@@ -121,7 +146,7 @@ fn a_table_gets_an_import_with_old_timestamps() {
 fn a_hold_lasts_through_a_failover() {
     let mut cluster = Cluster::start(3, &SETTINGS);
     let folder = empty(&cluster.nodes[0]);
-    run(&folder, "topic create old");
+    create_for_old(&folder, "old");
     folder.rows("CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM old");
     run(&folder, "stream pause total");
     write_old(&folder, "old");
@@ -151,7 +176,7 @@ fn a_hold_needs_the_right_to_read_and_free_space() {
         "ann-password",
     );
     for user in ["ann", "root"] {
-        run(&folder, &format!("topic create {user}"));
+        create_for_old(&folder, user);
         let query =
             json!({"query": format!("CREATE STREAM of_{user} AS SELECT 1 AS n FROM {user}")});
         Curl::user(&node, user).expect(200, &format!("POST /v1/sql {query}"));
@@ -333,6 +358,12 @@ fn run(folder: &Folder<'_>, line: &str) {
     folder.expect(line, 0, &[]);
 }
 
+/// Creates a topic in which the records of [`write_old`] expire at once.
+fn create_for_old(folder: &Folder<'_>, arguments: &str) {
+    let line = format!("topic create {arguments} -c retention.from.arrival=false");
+    run(folder, &line);
+}
+
 fn write_old(folder: &Folder<'_>, topic: &str) {
     write(
         folder,
@@ -348,7 +379,7 @@ fn until_counts(folder: &Folder<'_>, topics: &[&str], count: &str) {
 }
 
 fn until_retention_has_run(folder: &Folder<'_>, topic: &str) {
-    run(folder, &format!("topic create {topic}"));
+    create_for_old(folder, topic);
     write_old(folder, topic);
     until_counts(folder, &[topic], "0");
 }

@@ -91,6 +91,7 @@ impl Year {
         for topic in ["events", "later", "matched", "unread"] {
             ok(node, &format!("topic create {topic} -p 1"));
         }
+        ok(node, "topic alter unread -c retention.from.arrival=false");
         produce(node, "events -k all", "{\"n\":1}\n");
         produce(node, "later", "{\"n\":1}\n");
         deploy_counter(node);

@@ -199,6 +199,9 @@ fn batches(
 /// Returns a warning if retention can delete some of the records at once, as in a copy of an old
 /// topic.
 fn retention_warning(log: &Records, topic: &TopicView, records: &[NewRecord]) -> Option<String> {
+    if !log.topics.expires_by_timestamp(topic) {
+        return None;
+    }
     let name = &topic.name;
     let retention_ms = log.topics.retention_ms(topic)?;
     let expired = 0..log.runtime.clock.now().0.saturating_sub(retention_ms);

@@ -177,7 +177,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         "local.retention.bytes",
         Long,
         "-2",
-        "Maximum size of a partition on local disk, in bytes, when the topic has remote storage; -2 uses retention.bytes.",
+        "Maximum size of a partition on local disk, in bytes, when the topic has remote storage; -2 uses retention.bytes of the topic, or else of the node.",
     )
     .min(-2)
     .synonym("log.local.retention.bytes"),
@@ -185,7 +185,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         "local.retention.ms",
         Long,
         "-2",
-        "Time in milliseconds that segments stay on local disk when the topic has remote storage; -2 uses retention.ms.",
+        "Time in milliseconds that segments stay on local disk when the topic has remote storage; -2 uses retention.ms of the topic, or else of the node.",
     )
     .min(-2)
     .synonym("log.local.retention.ms"),
@@ -280,10 +280,17 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         "remote.storage.enable",
         Boolean,
         "false",
-        "Copies closed segments to the object store.",
+        "Copies closed segments to the object store. With a tier.url, the node's retention then applies only to the local copies.",
     ),
     ConfigDef::new("retention.bytes", Long, "-1", "Maximum size of a partition in bytes; a negative value removes the limit.")
         .synonym("log.retention.bytes"),
+    ConfigDef::new(
+        "retention.from.arrival",
+        Boolean,
+        "true",
+        "Counts the age of a record from its arrival if its timestamp is older. With false only timestamps count, as in Kafka, so a record with an old one can be deleted at once.",
+    )
+    .synonym("log.retention.from.arrival"),
     ConfigDef::new(
         "retention.hold.ms",
         Long,
@@ -390,6 +397,7 @@ pub struct TopicConfig {
     pub remote_log_delete_on_disable: bool,
     pub remote_storage_enable: bool,
     pub retention_bytes: i64,
+    pub retention_from_arrival: bool,
     pub retention_hold_ms: i64,
     pub retention_ms: i64,
     pub segment_bytes: i32,
@@ -498,6 +506,7 @@ impl TopicConfig {
             remote_log_delete_on_disable: values.parsed("remote.log.delete.on.disable")?,
             remote_storage_enable: values.parsed("remote.storage.enable")?,
             retention_bytes: values.parsed("retention.bytes")?,
+            retention_from_arrival: values.parsed("retention.from.arrival")?,
             retention_hold_ms: values.parsed("retention.hold.ms")?,
             retention_ms: values.parsed("retention.ms")?,
             segment_bytes: values.parsed("segment.bytes")?,

@@ -23,6 +23,7 @@ pub const DEAD_LETTER_QUEUES: &str =
 const CLASSIC_GROUP_STORED_LATER: &str = "a classic group is stored once its members have their partitions; Kafka also stores it when the first member joins";
 const NOT_AUTHENTICATED: &str = "requests are not decoded before the client is authenticated";
 const ALWAYS_ON: &str = "eligible leader replicas and changes of voters are always on";
+pub const ARRIVAL: &str = "the age of a record counts from its arrival at the earliest; `retention.from.arrival=false` gives Kafka's behavior";
 pub const SYNCS: &str = "acknowledged records survive a power failure; `flush.messages=9223372036854775807` gives Kafka's behavior";
 pub const ELR: &str = "Kafka sets it for the cluster when it turns eligible leader replicas on; here they are always on";
 const UNKNOWN_ENUM_VALUE: &str = "Kafka closes the connection if an enum value is unknown";
@@ -331,6 +332,13 @@ pub const DIFFERENCES: &[Difference] = &[
         field: "Topics[].Configs[sql.table]",
         behavior: "an additional option",
         reason: SQL_TABLES,
+    },
+    Difference {
+        api: "CreateTopics",
+        versions: "5-7",
+        field: "Topics[].Configs[retention.from.arrival]",
+        behavior: "an additional option",
+        reason: ARRIVAL,
     },
     Difference {
         api: "CreateTopics",

@@ -1,7 +1,7 @@
 //! Differences from Apache Kafka 4.3 in configuration options that a broker returns and accepts.
 
 use super::differences::{
-    DEAD_LETTER_QUEUES, Difference, ELR, LAKE, PRODUCE_CHECKS, SQL_TABLES, SYNCS,
+    ARRIVAL, DEAD_LETTER_QUEUES, Difference, ELR, LAKE, PRODUCE_CHECKS, SQL_TABLES, SYNCS,
 };
 use super::served::STREAMS;
 
@@ -171,6 +171,13 @@ pub const OPTIONS: &[Difference] = &[
         field: "Results[2].Configs[sql.table]",
         behavior: "an additional option",
         reason: SQL_TABLES,
+    },
+    Difference {
+        api: "DescribeConfigs",
+        versions: "all",
+        field: "Results[2].Configs[retention.from.arrival]",
+        behavior: "an additional option",
+        reason: ARRIVAL,
     },
     Difference {
         api: "DescribeConfigs",

@@ -429,6 +429,7 @@ async fn a_move_preserves_deletion_and_compaction() {
         )
         .await
         .unwrap();
+    tokio::time::sleep(Duration::from_millis(5)).await;
     node.partitions.retain_now().await;
     assert!(
         node.of(0).unwrap().bounds().log_start > Offset(17),

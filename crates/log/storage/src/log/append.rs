@@ -200,6 +200,9 @@ impl Shared {
         loop {
             let (run, others) = rest.split_at_mut(fitting(&active, rest, rolled, config, now));
             let start = active.extent().next;
+            if !run.is_empty() {
+                active.set_arrived(now);
+            }
             write_run(&active, run, config).await?;
             self.tally_run(&active, start, run);
             let Some(first) = others.first() else { break };

@@ -361,6 +361,9 @@ impl Log {
             }
         }
         segment.finish_cleaned(begun.next(range.end - 1)).await?;
+        if let Some(time) = begun.segments[range].iter().map(|old| old.arrived()).max() {
+            segment.inherit_arrival(time);
+        }
         Ok(Ok((segment, aborted)))
     }
 }

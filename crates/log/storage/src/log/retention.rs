@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::hold::{Cleanup, Hold};
 use crate::names::{self, Suffix};
 use crate::segment::Segment;
-use millstream_types::{Offset, TimestampMs};
+use millstream_types::{Offset, TimestampMs, TopicConfig};
 use std::sync::Arc;
 
 /// Value of `local.retention.*` that means "same as `retention.*`".
@@ -26,7 +26,8 @@ impl Log {
             return Ok(start);
         }
         let limits = (config.retention_ms, config.retention_bytes);
-        Ok(start.max(first_retained_base(&self.0.segments(), now, below, limits).await?))
+        let kept = first_retained_base(&self.0.segments(), &config, now, below, limits).await?;
+        Ok(start.max(kept))
     }
 
     /// Returns whether the tier applies retention. Without uploads, it does so only until it has
@@ -78,7 +79,7 @@ impl Log {
         );
         let active = self.0.active()?;
         let base = active.base;
-        Ok(first_retained_base(&[active], now, below, limits).await? > base)
+        Ok(first_retained_base(&[active], &config, now, below, limits).await? > base)
     }
 
     /// Returns whether the active segment should be closed without waiting for an append: after
@@ -130,6 +131,7 @@ impl Log {
 /// if all can be deleted.
 async fn first_retained_base(
     segments: &[Arc<Segment>],
+    config: &TopicConfig,
     now: TimestampMs,
     below: Offset,
     (retention_ms, retention_bytes): (i64, i64),
@@ -147,7 +149,8 @@ async fn first_retained_base(
         }
         let largest = match segment.largest().await?.timestamp {
             // As in Kafka, records without timestamps expire by the time of the last write.
-            -1 => segment.modified().0,
+            -1 => segment.arrived().0,
+            largest if config.retention_from_arrival => largest.max(segment.arrived().0),
             largest => largest,
         };
         let is_old = retention_ms >= 0 && now.0.saturating_sub(largest) > retention_ms;

@@ -44,6 +44,7 @@ impl Segment {
             }),
             first_timestamp: None,
             created: runtime.clock.now(),
+            arrived: runtime.clock.now(),
             bytes_since_entry: 0,
             recent: VecDeque::new(),
         };

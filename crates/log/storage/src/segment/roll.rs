@@ -1,4 +1,4 @@
-//! Decides whether a segment is full. These are Kafka's rules.
+//! Decides whether a segment is full. These are Kafka's rules, and one for late records.
 
 use super::Segment;
 use crate::error::Error;
@@ -35,8 +35,12 @@ impl Segment {
         } else {
             config.segment_ms
         };
-        size > 0
-            && (size.saturating_add(next.bytes) > bytes_max || waited > segment_ms - self.jitter_ms)
+        // Records that keep arriving with the same old timestamp would keep the segment young.
+        let late_ms = now.0.saturating_sub(tail.created.max(next.max_timestamp).0);
+        let expires = config.delete && config.retention_from_arrival && config.retention_ms >= 0;
+        let is_old = waited > segment_ms - self.jitter_ms
+            || expires && late_ms > config.retention_ms.max(segment_ms);
+        size > 0 && (size.saturating_add(next.bytes) > bytes_max || is_old)
             || self.indexes_are_full(config)
             || next.last_offset - self.base > i64::from(i32::MAX)
     }

@@ -27,16 +27,6 @@ impl Segment {
         }
     }
 
-    /// Returns the time of the last write to the segment, or the time of its opening if the file
-    /// has no modification time.
-    pub fn modified(&self) -> TimestampMs {
-        let stat = self.log.fd().and_then(|file| rustix::fs::fstat(file).ok());
-        let modified = stat
-            .and_then(|stat| stat.st_mtime.checked_mul(1_000))
-            .map(TimestampMs);
-        modified.unwrap_or(self.tail.lock().created)
-    }
-
     fn largest_of(&self, last: Option<TimeEntry>) -> MaxTimestamp {
         last.map_or(
             MaxTimestamp {

@@ -47,6 +47,7 @@ impl Harness {
             segment_ms: 500 + i64::try_from(random.below(100_000)).unwrap(),
             retention_bytes: 10_000 + i64::try_from(random.below(60_000)).unwrap(),
             retention_ms: 200_000,
+            retention_from_arrival: false,
             ..TopicConfig::default()
         });
         let disk = Arc::new(SimDisk::new());

@@ -30,6 +30,27 @@ async fn reads_continue_after_local_retention() {
 }
 
 #[tokio::test]
+async fn old_records_that_have_just_arrived_stay_on_the_disk_and_in_the_store() {
+    let defaults = [
+        ("retention.ms", "604800000"),
+        ("retention.from.arrival", "true"),
+    ];
+    let mut harness = Harness::paged(&defaults).await;
+    harness.segments(7, 1).await;
+    let log = harness.source.log.clone();
+    let arrived = log.closed_segments().await.unwrap()[6].arrived;
+    let tended = harness.tier.maintain(&harness.source).await.unwrap();
+    assert_eq!((tended.dropped_local, log.log_start()), (0, Offset(0)));
+    harness.offload().await;
+    harness.tier.drop_local(&harness.source).await.unwrap();
+    harness.tier = harness.new_tier("restarted");
+    let manifest = harness.tier.load(TOPIC, id()).await.unwrap();
+    assert_eq!(manifest.entries.last().unwrap().arrived, Some(arrived));
+    harness.tier.maintain(&harness.source).await.unwrap();
+    assert_eq!((log.log_start(), log.size()), (Offset(0), 0));
+}
+
+#[tokio::test]
 async fn drop_local_removes_only_uploaded_segments() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 10).await;

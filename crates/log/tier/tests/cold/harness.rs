@@ -112,6 +112,8 @@ impl Harness {
             ("remote.storage.enable", "true"),
             ("index.interval.bytes", "512"),
             ("retention.ms", "-1"),
+            // The timestamps of its records are from 1970.
+            ("retention.from.arrival", "false"),
         ];
         let options: BTreeMap<String, String> = defaults
             .iter()

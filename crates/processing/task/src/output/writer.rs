@@ -74,6 +74,9 @@ impl Writer<'_> {
     /// Outputs have the timestamp of their input. If the input topic keeps its records for longer
     /// than the output topic, they can be due for deletion when they are written.
     fn warn_of_retention(&self, topic: &TopicView, chunks: &[Chunk]) {
+        if !self.context.topics.expires_by_timestamp(topic) {
+            return;
+        }
         let Some(retention_ms) = self.context.topics.retention_ms(topic) else {
             return;
         };

@@ -79,6 +79,13 @@ impl TopicView {
         policy.is_some_and(|words| words.contains("compact"))
     }
 
+    /// Returns whether its own options keep records of any age, and let a client delete them.
+    #[must_use]
+    pub fn never_expires(&self) -> bool {
+        let age = self.configs.get("retention.ms");
+        age.is_some_and(|ms| ms == "-1") && !self.is_compacted()
+    }
+
     /// Returns the partitions in order.
     pub fn topic_partitions(&self) -> impl Iterator<Item = TopicPartition> + use<> {
         let id = self.id;
@@ -445,6 +452,13 @@ pub trait Topics: Send + Sync + 'static {
         ))
     }
 
+    /// Estimates the size on disk of a topic's readable records. A partition that does not answer
+    /// counts as empty. A port for readers keeps the default, which is 0.
+    async fn readable_bytes(&self, topic: &TopicView) -> u64 {
+        let _ = topic;
+        0
+    }
+
     /// Reads committed batches from offset `from`: at most `max_bytes`, but at least one batch.
     /// Aborted batches are returned without their records. Every batch is verified, and a read that
     /// starts at a damaged batch fails with [`Error::damaged`]. A read from below the log start
@@ -483,8 +497,14 @@ pub trait Topics: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns the age in milliseconds, by their own timestamps, at which a topic deletes its
-    /// records, if it does.
+    /// Returns whether retention goes by timestamps alone, and so deletes old records on arrival.
+    fn expires_by_timestamp(&self, topic: &TopicView) -> bool {
+        let option = topic.configs.get("retention.from.arrival");
+        option.is_some_and(|value| value == "false")
+    }
+
+    /// Returns the age in milliseconds at which a topic deletes records that keep their own
+    /// timestamps, if it does.
     fn retention_ms(&self, topic: &TopicView) -> Option<i64> {
         topic
             .configs
