@@ -168,7 +168,7 @@ export function TargetInputs({
               </>
             )}
             <NativeSelect label="The target gets" data={contents} {...bind('content')} />
-            <TextInput label="Dead-letter topic" placeholder="rules.dead-letters" {...bind('deadLetters')} />
+            <TextInput label="Dead-letter topic" placeholder="rules.INPUT.dead-letters" {...bind('deadLetters')} />
           </SimpleGrid>
         )}
         {draft.content && (

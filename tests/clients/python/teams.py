@@ -127,10 +127,10 @@ def projects():
         cli(user, f"apply -C {team}")
     has(cli("amy", "apply -C a"), "no changes")
     has(sql("amy", "SELECT A.Shout('tea') AS word"), "TEA")
-    assert api("ann", "GET rules/a.work").json()["spec"]["dead_letter_topic"] == "a.rules.dead-letters"
+    assert api("ann", "GET rules/a.work").json()["spec"]["dead_letter_topic"] == "a.rules.bus.a.events.dead-letters"
     sql("ann", "INSERT INTO a.stock VALUES ('tea', 3)")
     until_received("/a ", "alert a.low is firing", "tea")
-    has(api("ann", "GET topics/bus.a.system/records").text, "alert.firing")
+    has(api("ann", "GET topics/bus.a.system.low/records").text, "alert.firing")
     cli("ann", "export copy --only a.shop")
     has(cli("ann", "diff -C copy"), "no changes")
     others_are_kept_out()
@@ -186,7 +186,7 @@ def authors():
         api("ann", "POST topics", {"name": topic})
     targets = [{"id": "1", "topic": "a.out"}, {"id": "2", "destination": {"name": "a.chat"}}]
     create("ann", "rules", "a.r", {"input": {"topic": "a.in"}, "pattern": {"n": [1]}, "targets": targets})
-    for operation, name in [("read", "a.in"), ("write", "a.out"), ("write", "a.rules.dead-letters"), ("write", "a.chat")]:
+    for operation, name in [("read", "a.in"), ("write", "a.out"), ("write", "a.rules.a.in.dead-letters"), ("write", "a.chat")]:
         acl("acls", operation, name, "deny")
         until(name, lambda: f'{operation} on topic "{name}"' in (api("amy", "GET rules/a.r").json()["pause_reason"] or ""))
         api("amy", "POST rules/a.r/resume", {}, 409)

@@ -318,7 +318,8 @@ def check_rounds(n):
     objects = lambda: sorted(line for path in FOLDER.glob("files/objects/**/*.jsonl") for line in path.read_text().splitlines())
     until_equal("the sink", lambda: [str(json.loads(line)["round"]) for line in objects()], rounds)
     # The key "error" fires if the node stops during a query.
-    keys = lambda: [key for value in read("bus.system") for key in json.loads(value)["data"]["keys"] if key != "error"]
+    bus = call("GET", "/v1/alerts/low").json()["spec"].get("bus") or "system"
+    keys = lambda: [key for value in read(f"bus.{bus}") for key in json.loads(value)["data"]["keys"] if key != "error"]
     until_equal("the alert", keys, rounds)
 
 

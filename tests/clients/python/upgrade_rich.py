@@ -259,7 +259,7 @@ def create():
         rows(database, statement)
     for name, (options, settings) in FUNCTIONS.items():
         run(f"function deploy {name} {TESTS}/guests/conformance/conformance.wasm {options} --timeout 300 --settings", json.dumps(settings))
-    run("alert create empty --every 1s --for 0s --resolve-after 0s --sql", "SELECT id FROM products WHERE stock = 0")
+    run("alert create empty --bus system --every 1s --for 0s --resolve-after 0s --sql", "SELECT id FROM products WHERE stock = 0")
     for line in CONNECTORS[:2]:
         run(f"connector create {line}")
     for statement in statements("views.sql"):

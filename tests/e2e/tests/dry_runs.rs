@@ -94,7 +94,7 @@ fn dry_runs_exports_and_leases_work_for_every_kind() {
     let node = Node::start(&[USERS]);
     let root = Curl::user(&node, "root");
     let api = Api { node: &node, root };
-    for topic in ["raw", "big", "counts", "rules.dead-letters"] {
+    for topic in ["raw", "big", "counts", "rules.bus.shop.dead-letters"] {
         node.ok(&["topic", "create", topic]);
     }
     node.ok(&["function", "deploy", "probe", GUEST]);
@@ -232,7 +232,7 @@ fn deletions_name_their_losses_and_users(api: &Api) {
         ["connector", "out", {"losses": ["its progress"]}],
         ["rule", "big", {"losses": "not delivered yet"}],
         ["schedule", "tick", {}],
-        ["alert", "low", {"writes": ["topic/bus.system"]}],
+        ["alert", "low", {"writes": ["topic/bus.system.low"]}],
     ]);
     for case in cases.as_array().unwrap() {
         let change = api.expect(&json!({"kind": case[0], "name": case[1]}), &case[2]);

@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Bus that gets the events of the alerts that name no other.
+/// Bus of the alerts whose stored spec names none, and part of the name of [`AlertSpec::own_bus`].
 pub const SYSTEM_BUS: &str = "system";
 
 const DEFAULT_QUERY: &str = "SELECT id, severity, kind, subject, \
@@ -57,7 +57,7 @@ pub struct AlertSpec {
     /// Name of a destination that gets the messages, instead of `to`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub destination: Option<String>,
-    /// Bus that gets the events: by default `a.system` for a new alert `a.x`, and otherwise `system`.
+    /// Bus that gets the events: by default `system.x` for a new alert `x`, and `a.system.x` for `a.x`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bus: Option<String>,
     /// URL that gets a request after each run, unless a message waits for its delivery.
@@ -124,6 +124,15 @@ impl AlertSpec {
     #[must_use]
     pub fn bus(&self) -> &str {
         self.bus.as_deref().unwrap_or(SYSTEM_BUS)
+    }
+
+    /// Returns the default bus of a new alert. It starts with the prefix of the alert's team.
+    #[must_use]
+    pub fn own_bus(name: &str) -> String {
+        match name.split_once('.') {
+            Some((prefix, rest)) => format!("{prefix}.{SYSTEM_BUS}.{rest}"),
+            None => format!("{SYSTEM_BUS}.{name}"),
+        }
     }
 
     fn receiver(&self) -> Option<Address> {

@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// Topic for the dead letters of all rules without their own dead-letter topic.
+/// Topic for the dead letters of the rules whose stored spec names none. The API names one for a
+/// new rule.
 pub const DEAD_LETTER_TOPIC: &str = "rules.dead-letters";
 
 /// Id of the target in the field `target`.
@@ -56,7 +57,7 @@ pub struct RuleSpec {
     #[serde(default, skip_serializing_if = "is_default")]
     pub retry: Retry,
     /// Topic for events that could not be delivered or read, with headers that name the cause.
-    /// Without it, such events go to `rules.dead-letters`, or `a.rules.dead-letters` for a new rule `a.x`.
+    /// A new rule has `rules.INPUT.dead-letters` by default, after the prefix `a.` of a rule `a.x`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
     /// Start position of a new target. By default, the topics and buses of a new rule get all stored

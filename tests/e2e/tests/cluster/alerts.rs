@@ -53,7 +53,8 @@ fn recover_and_expect_two_events(node: &Node) {
     until_firing(node, true);
     create_alert(node, "1s");
     let events = eventually("the key resolves", PATIENCE, || {
-        let mut events = json_lines(&node.run_if_alive(&["topic", "consume", "bus.system"])?);
+        let mut events =
+            json_lines(&node.run_if_alive(&["topic", "consume", "bus.system.health"])?);
         // The query can fail during the failover.
         events.retain(|event| event["data"]["keys"] != json!(["error"]));
         (events.last()?["type"] == "alert.resolved").then_some(events)

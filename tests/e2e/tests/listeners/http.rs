@@ -282,7 +282,7 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
         403,
         r#"PATCH /v1/topics/open {"configs": {"remote.storage.enable": "false"}}"#,
     );
-    for name in ["own", "mine", "rules.dead-letters"] {
+    for name in ["own", "mine", "rules.open.dead-letters"] {
         node.ok(&[
             "acl",
             "create",

@@ -61,9 +61,9 @@ CREATE FUNCTION screen(event json) RETURNS json AS 'filter';
 ";
 /// Each sample with its inputs, outputs, dead-letter topics, own topics and used objects.
 const FOOTPRINTS: &str = "\
-alert/none: plain|bus.system|||
+alert/none: plain|bus.system.none|||
 bus/clock: |||bus.clock|
-bus/system: |||bus.system|
+bus/system.none: |||bus.system.none|
 connection/crm: ||||
 connector/numbers: |queue.jobs|numbers-dead-letters||
 delay/reminders: reminders.delayed|reminders|reminders.delayed.dead-letters|reminders.delayed|topic/reminders
@@ -73,7 +73,7 @@ lake/reminders: reminders||||
 queue/invoices: orders||queue.jobs-dead|queue.invoices.returned|queue/jobs-dead
 queue/jobs: queue.jobs|||queue.jobs queue.jobs.delayed queue.jobs.delayed.dead-letters|
 queue/jobs-dead: queue.jobs-dead|||queue.jobs-dead queue.jobs-dead.delayed queue.jobs-dead.delayed.dead-letters|
-rule/copy: orders|queue.jobs|rules.dead-letters||queue/jobs
+rule/copy: orders|queue.jobs|rules.orders.dead-letters||queue/jobs
 schedule/tick: |bus.clock|||bus/clock
 sql-function/screen: ||||function/filter
 stream/amounts: orders|amounts|amounts-dead-letters||
@@ -126,7 +126,7 @@ fn series(folder: &Folder<'_>) -> BTreeSet<String> {
         .filter_map(|line| Some(line.rsplit_once(' ')?.0));
     let labels = ["topic=", "name=", "bus=", "queue=", "group=", "subject="];
     let named = all.filter(|one| labels.iter().any(|label| one.contains(label)));
-    let is_internal = |one: &str| one.contains("\"__") || one.contains("system\"");
+    let is_internal = |one: &str| one.contains("\"__") || one.contains("system.none\"");
     named
         .filter(|one| !is_internal(one))
         .map(str::to_owned)
@@ -156,7 +156,7 @@ fn use_samples(folder: &Folder<'_>) {
 fn series_end_with_their_samples(folder: &Folder<'_>, before: &BTreeSet<String>) {
     for topic in folder.get("/v1/topics").as_array().unwrap() {
         let name = topic["name"].as_str().unwrap();
-        if topic["internal"] != true && name != "bus.system" {
+        if topic["internal"] != true && name != "bus.system.none" {
             folder
                 .root()
                 .expect(204, &format!("DELETE /v1/topics/{name}"));
@@ -182,7 +182,7 @@ fn has_all_samples(folder: &Folder<'_>) {
         assert!(all.iter().any(|one| is_of(kind, one)), "no sample: {kind}");
     }
     let others = "SELECT kind, name FROM system.objects WHERE project IS DISTINCT FROM 'all'";
-    assert_eq!(folder.rows(others), ["bus,system", "lake,reminders"]);
+    assert_eq!(folder.rows(others), ["bus,system.none", "lake,reminders"]);
     let authors = "SELECT DISTINCT author FROM system.objects WHERE kind IN ('queue', 'rule')";
     assert_eq!(folder.rows(authors), ["root"]);
 }
@@ -202,7 +202,7 @@ fn dead_letters_are_problems(folder: &Folder<'_>) {
         "topic amounts-dead-letters has 1 dead letter",
         "topic numbers-dead-letters has 1 dead letter",
         "topic reminders.delayed.dead-letters has 1 dead letter",
-        "topic rules.dead-letters has 1 dead letter",
+        "topic rules.orders.dead-letters has 1 dead letter",
         "topic unfiltered has 1 dead letter",
     ]
     .to_vec();

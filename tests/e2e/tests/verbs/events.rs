@@ -153,7 +153,7 @@ pub fn alerts(shell: &Shell<'_>) {
         "alert describe health",
         "alert logs health",
         "cluster status",
-        "topic consume bus.system",
+        "topic consume bus.system.health",
     ];
     for command in shown {
         let text = shell.ok(&words(command));

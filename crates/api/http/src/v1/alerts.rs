@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Intent};
-use millstream_events::{AlertSpec, Alerts, Buses, SYSTEM_BUS};
+use millstream_events::{AlertSpec, Alerts, Buses};
 use millstream_operations::Format;
 use millstream_task::{Deployment, DeploymentSpec, DeploymentStatus, Error};
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ pub fn routes() -> Api {
         "/v1/alerts",
         create,
         deploy_doc("alert", "low", spec)
-            .response_like(json!({"name": "low", "generation": 1, "bus": SYSTEM_BUS})),
+            .response_like(json!({"name": "low", "generation": 1, "bus": "system.low"})),
     )
 }
 

@@ -14,7 +14,7 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Intent, Right};
 use millstream_connect::Direction;
-use millstream_events::{DEAD_LETTER_TOPIC, RuleSpec, SYSTEM_BUS};
+use millstream_events::{AlertSpec, DEAD_LETTER_TOPIC, Input, RuleSpec, SYSTEM_BUS};
 use millstream_operations::format_time;
 use millstream_schema::value_subject;
 use millstream_task::function_spec::FunctionSpec;
@@ -658,23 +658,38 @@ pub async fn deploy(
     Ok((StatusCode::CREATED, Json(answer)))
 }
 
-/// Writes the defaults that follow the prefix of `name` into a spec. A stored deployment without
-/// the field keeps the default that it has had.
+/// Writes the dead-letter topic of a rule, or the bus of an alert, into a spec that names none.
+/// Rules share a topic only with those of the same input and the same prefix of `name`, and alerts
+/// share no bus. A deployment that has the shared default of an earlier release keeps it, because
+/// its dead letters and its readers are there.
 pub fn add_defaults(node: &Node, key: &DeploymentKey, name: &str, spec: &mut Value) {
-    let (field, default) = match key.kind {
+    let (field, shared) = match key.kind {
         DeploymentKind::Rule => ("dead_letter_topic", DEAD_LETTER_TOPIC),
         DeploymentKind::Alert => ("bus", SYSTEM_BUS),
         _ => return,
     };
-    if let Some((prefix, _)) = name.split_once('.')
-        && spec.is_object()
-        && spec[field].is_null()
-        && node
-            .host
-            .deployment(key)
-            .is_none_or(|stored| !stored.spec[field].is_null())
-    {
-        spec[field] = json!(format!("{prefix}.{default}"));
+    let prefix = &name[..name.find('.').map_or(0, |dot| dot + 1)];
+    let default_of = |spec: &Value| match key.kind {
+        DeploymentKind::Rule => Input::deserialize(&spec["input"])
+            .ok()
+            .map(|input| json!(format!("{prefix}rules.{}.dead-letters", input.topic()))),
+        _ => Some(json!(AlertSpec::own_bus(name))),
+    };
+    let stored = node.host.deployment(key).map(|stored| stored.spec);
+    // The default of the stored input would get the records of the new one.
+    let is_inherited = stored.as_ref().and_then(default_of).as_ref() == Some(&spec[field]);
+    if !spec.is_object() || !(spec[field].is_null() || is_inherited) {
+        return;
+    }
+    let value = match stored.as_ref().map(|old| &old[field]) {
+        Some(Value::Null) if spec[field].is_null() => None,
+        Some(old) if spec[field].is_null() && *old == format!("{prefix}{shared}") => {
+            Some(old.clone())
+        }
+        _ => default_of(spec),
+    };
+    if let Some(value) = value {
+        spec[field] = value;
     }
 }
 

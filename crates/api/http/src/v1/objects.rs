@@ -27,7 +27,7 @@ pub fn routes() -> Api {
     let kind = json!({"kind": "rule", "path": "/v1/rules", "verbs": ["create", "list"], "has_progress": true});
     let object = json!({"kind": "rule", "name": "big", "path": "/v1/rules/big", "generation": 1, "author": "ann", "project": "shop",
         "has_progress": true, "has_tasks": true, "paused": false, "inputs": ["bus.shop"], "by_key": [], "outputs": ["big"],
-        "dead_letters": ["rules.dead-letters"], "owned": [], "uses": ["function/enrich"],
+        "dead_letters": ["rules.bus.shop.dead-letters"], "owned": [], "uses": ["function/enrich"],
         "health": {"state": "running", "backlog": 12, "oldest_seconds": 3, "problems": []}});
     let in_sql = json!({"kind": "sql-function", "path": null, "verbs": [], "has_progress": false});
     let mut hidden = object.clone();

@@ -58,7 +58,7 @@ struct Create {
     /// Post each message to this destination instead. It needs no administrator.
     #[arg(long, value_name = "NAME", conflicts_with = "to")]
     destination: Option<String>,
-    /// The bus that gets the events [default: a.system for the name a.x, and otherwise system].
+    /// The bus that gets the events [default: system.x for the name x, and a.system.x for a.x].
     #[arg(long, value_name = "NAME")]
     bus: Option<String>,
     /// Post to this URL after each run, so that another service notices a silent cluster.

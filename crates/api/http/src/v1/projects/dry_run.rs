@@ -47,7 +47,7 @@ pub fn routes() -> Api {
         name: "big".to_owned(),
         action: Action::Create,
         reads: vec![topic_id("orders")],
-        writes: vec![topic_id("big"), topic_id("rules.dead-letters")],
+        writes: vec![topic_id("big"), topic_id("rules.orders.dead-letters")],
         ..Change::default()
     };
     let doc = RouteDoc::new(

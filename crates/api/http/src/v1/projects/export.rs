@@ -10,7 +10,7 @@ use crate::route_doc::RouteDoc;
 use axum::extract::State;
 use axum::{Extension, Json};
 use millstream_access::Caller;
-use millstream_events::SYSTEM_BUS;
+use millstream_events::{AlertSpec, Buses, SYSTEM_BUS};
 use millstream_metadata::{Image, Record, links};
 use millstream_operations::{Export, ExportedObject};
 use millstream_secret::SECRET_PREFIX;
@@ -44,11 +44,11 @@ async fn export(
     let image = node.schemas.image();
     let owned = graph.objects().map(|one| &one.footprint.owned);
     let alerts = graph.objects().filter(|one| one.id.kind == "alert");
-    let of_alerts = BTreeSet::from_iter(
-        alerts
-            .flat_map(|one| &one.footprint.outputs)
-            .filter(|topic| topic.ends_with(".system")),
-    );
+    let of_alerts = BTreeSet::from_iter(alerts.filter_map(|one| {
+        let own = Buses::topic(&AlertSpec::own_bus(&one.id.name));
+        let topic = one.footprint.outputs.first();
+        topic.filter(|topic| **topic == own || topic.ends_with(".system"))
+    }));
     let parts = BTreeSet::from_iter(owned.flat_map(|topics| topics.iter().skip(1)));
     for one in graph.objects().filter(|one| caller.may_list(one)) {
         let kind = &one.kind.about;
