@@ -1,6 +1,6 @@
 // The deliveries of a rule: the trace of an event, redelivery of dead letters, and replay.
 
-import { Button, Group, Modal, NativeSelect, Stack, Text, TextInput } from '@mantine/core'
+import { Button, Checkbox, Group, Modal, NativeSelect, Stack, Text, TextInput } from '@mantine/core'
 import { useState } from 'react'
 import { send, useApi } from '../api'
 import { Card, Problem, attempt, succeeded } from '../components'
@@ -22,8 +22,9 @@ const ATTEMPTS_MAX = 10
 
 const repeat = (rule: string, verb: string, body: () => object) =>
   attempt('send the events again', async () => {
-    await send('POST', `/v1/rules/${encodeURIComponent(rule)}/${verb}`, body())
-    succeeded(`${rule} sends the events again.`)
+    const path = `/v1/rules/${encodeURIComponent(rule)}/${verb}`
+    const { dead_letters } = await send<{ dead_letters?: number }>('POST', path, body())
+    succeeded(dead_letters === 0 ? `${rule} has no dead letter that it can send.` : `${rule} sends the events again.`)
     return true
   })
 
@@ -139,8 +140,10 @@ export function Deliveries({
   const [target, setTarget] = useState('')
   const [from, setFrom] = useState('')
   const [to, setTo] = useState('')
+  const [unchecked, setUnchecked] = useState(false)
   const body = () => ({
     target: target || undefined,
+    ...(verb === 'redeliver' && { unchecked }),
     ...(verb === 'replay' && { from: rfc3339(from), to: to ? rfc3339(to) : undefined }),
   })
   const submit = async () => verb && (await repeat(name, verb, body)) && setVerb(undefined)
@@ -190,6 +193,14 @@ export function Deliveries({
                 ...targetsOf(spec).map(({ id }) => ({ value: id, label: id })),
               ]}
             />
+            {verb === 'redeliver' && (
+              <Checkbox
+                label="Also those whose events have expired"
+                description="Any writer of the dead-letter topic could have forged them."
+                checked={unchecked}
+                onChange={(event) => setUnchecked(event.currentTarget.checked)}
+              />
+            )}
             <Text size="sm" c="dimmed">
               No other rule gets these events, and new events do not wait for them.
             </Text>

@@ -1,5 +1,6 @@
 //! `millstream apply`, `diff` and `export` against real nodes.
 
+mod dead_letters;
 mod effects;
 mod environments;
 mod generated;

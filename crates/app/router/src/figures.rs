@@ -30,6 +30,9 @@ pub struct Figures {
     pub records_estimated: bool,
     /// Size on the leader's disk.
     pub local_bytes: u64,
+    /// Estimated part of it between the log start and the last stable offset.
+    #[serde(default)]
+    pub readable_bytes: u64,
     /// Size in the object store.
     pub remote_bytes: u64,
     /// Damage of the leader's log or a hold, with the next step for the operator.
@@ -140,6 +143,8 @@ impl Probe for Measure {
         let count = handle.count_records(offsets, begun + self.count_time).await;
         let manifest = node.tier.manifest(self.partition);
         let held = handle.is_held().then(|| HELD.to_owned());
+        let open_bytes = handle.log().size_from(bounds.last_stable);
+        let kept_bytes = handle.log().size_from(bounds.log_start);
         Ok(Figures {
             log_start: bounds.log_start,
             last_stable: bounds.last_stable,
@@ -147,6 +152,7 @@ impl Probe for Measure {
             records: count.records,
             records_estimated: count.is_estimate,
             local_bytes: handle.size(),
+            readable_bytes: kept_bytes.saturating_sub(open_bytes),
             remote_bytes: manifest.map_or(0, |manifest| manifest.bytes()),
             problem: node.partitions.problem(self.partition).or(held),
         })

@@ -136,6 +136,8 @@ pub struct Settings {
     pub sql_concurrency: usize,
     /// Interval between commits of a task's progress.
     pub task_commit_interval: Duration,
+    /// Size at which a dead-letter topic stops its writers.
+    pub dead_letter_bytes_max: u64,
     /// Size limit of a Wasm component.
     pub component_bytes_max: usize,
     /// Set by `serve --dev`, whose node starts its coordinators at once, and can change its
@@ -267,6 +269,7 @@ impl Settings {
             sql_time: Duration::from_millis(values.number("sql.time.ms")?),
             sql_concurrency: values.number("sql.concurrency")?,
             task_commit_interval: Duration::from_millis(values.number("task.commit.interval.ms")?),
+            dead_letter_bytes_max: values.number("task.dead.letters.bytes")?,
             component_bytes_max: values.number("function.component.bytes")?,
             is_dev: false,
             data_dir,

@@ -322,6 +322,7 @@ impl Dataflow {
             late_rows: options
                 .lateness_ms
                 .map(|_| watermark::late_rows(&self.store)),
+            late_rows_deleted: None,
             late_percent: late_share::percent(&self.store),
             late_minutes: self.late_streak.minutes,
             missed_versions: late_versions::missed(&self.store),

@@ -219,13 +219,13 @@ impl Kind for Delays {
     }
 
     /// Also creates the topics, so that producers can write as soon as the deploy returns. They take
-    /// records as large as those of the target, and keep them as long.
+    /// records as large as those of the target, and the input keeps them as long.
     async fn validate(&self, deployment: &Deployment) -> Result<(), Error> {
         self.dry_run(deployment).await?;
         let name = &deployment.key.name;
         let target = self.target(name)?;
         let mut configs = self.topics.output_configs(std::slice::from_ref(&target))?;
-        let mut larger = configs.clone();
+        let mut larger = millstream_task::dead_letter_options();
         if let Some(bytes) = target.configs.get(MESSAGE_BYTES) {
             let limit: i32 = bytes.parse().unwrap_or(i32::MAX);
             let with_cause = limit.saturating_add(CAUSE_BYTES).to_string();

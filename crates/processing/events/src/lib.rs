@@ -45,7 +45,7 @@ pub use error::Error;
 pub use millstream_sender::{Authorization, Connection, Parameters};
 pub use objects::BusSpec;
 pub use receive::{EVENT_BYTES_MAX, EVENTS_PER_REQUEST_MAX, receive};
-pub use rules::{Repeat, RulePorts, Rules, test};
+pub use rules::{LetterCounts, Repeat, RulePorts, Rules, test};
 pub use schedule::{Schedule, ScheduleSpec, Schedules};
 pub use spec::{
     DEAD_LETTER_TOPIC, DestinationCall, Envelope, Http, Input, Retry, RuleSpec, Target, TargetSpec,

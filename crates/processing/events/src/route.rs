@@ -3,7 +3,7 @@
 use crate::retry_topic::read_from;
 use crate::rule::{Content, Rule, RuleTarget};
 use crate::rules::Services;
-use crate::selector::header;
+use crate::selector::origin_of;
 use crate::spec::Envelope;
 use crate::values::Values;
 use bytes::Bytes;
@@ -41,6 +41,8 @@ pub struct Route {
     pub matches_itself: bool,
     /// Spans of the input whose events the target does not get.
     pub skipped: Vec<Span>,
+    /// Spans of dead letters that a user has accepted without their origin.
+    pub unchecked: Vec<Span>,
     pub values: Values,
     /// Ids of the schemas that a target with `same_schema` has got.
     copied_ids: Mutex<BTreeSet<i32>>,
@@ -53,6 +55,7 @@ impl Route {
         Self {
             matches_itself: source == Source::DeadLetters || rule.pattern.is_costly(),
             skipped: Vec::new(),
+            unchecked: Vec::new(),
             values: Values::new(&services.schemas, &rule.input.topic()),
             copied_ids: Mutex::default(),
             services,
@@ -79,7 +82,12 @@ impl Route {
             .map_err(|error| error.to_string())?;
         // The selector passes a record on if it does not know its schema yet.
         let has_matched = !self.matches_itself && matches!(json, Cow::Borrowed(_));
-        Ok((has_matched || self.rule.matches(&json)?).then_some(json))
+        let matches = has_matched || self.rule.matches(&json)?;
+        if !matches && self.source == Source::DeadLetters {
+            // It stays a dead letter, because nobody has got it.
+            return Err("the event does not match the present pattern".to_owned());
+        }
+        Ok(matches.then_some(json))
     }
 
     /// Waits for the schemas of records, and registers them for a target with `same_schema`.
@@ -108,8 +116,7 @@ impl Route {
 
     /// Returns whether an event arrived while the rule was disabled.
     pub fn skips(&self, partition: TopicPartition, offset: i64) -> bool {
-        let has_event = |span: &Span| span.range(partition).contains(&Offset(offset));
-        self.skipped.iter().any(has_event)
+        contains(&self.skipped, partition, offset)
     }
 
     /// Applies `work` to each record on a compute thread.
@@ -155,7 +162,7 @@ impl Route {
         } else {
             self.compute(input, Self::content).await?
         };
-        let is_genuine = self.check_origins(input).await?;
+        let is_genuine = self.check_origins(input, partition).await?;
         let mut output = Output::default();
         let mut failures = Vec::new();
         for ((at, content), place) in contents.into_iter().enumerate().zip(0u32..) {
@@ -224,36 +231,32 @@ impl Route {
 
     /// Returns for each record whether it is from the rule's input. Without this check, a writer of
     /// the dead-letter topic could choose what a redelivery sends.
-    async fn check_origins(&self, input: &Columns) -> Result<Vec<bool>, OperatorError> {
+    async fn check_origins(
+        &self,
+        input: &Columns,
+        letters: TopicPartition,
+    ) -> Result<Vec<bool>, OperatorError> {
         if self.source != Source::DeadLetters {
             return Ok(vec![true; input.len()]);
         }
         let topics = self.services.ports.topics.as_ref();
         let topic = topics.topic(&self.rule.input.topic());
         let origin = |at: usize| {
-            let index = header(input, at, "millstream.source.partition")?
-                .parse()
-                .ok()?;
-            let offset = header(input, at, "millstream.source.offset")?
-                .parse()
-                .ok()?;
-            Some((
-                topic.as_ref()?.topic_partitions().nth(index)?,
-                Offset(offset),
-            ))
+            let (index, offset) = origin_of(input, at)?;
+            Some((topic.as_ref()?.topic_partitions().nth(index)?, offset))
         };
         let mut all = vec![false; input.len()];
         for (at, is_genuine) in all.iter_mut().enumerate() {
             let Some((partition, offset)) = origin(at) else {
                 continue;
             };
-            match read_from(topics, partition, offset).await {
-                Ok(found) => {
-                    *is_genuine = !found.is_empty() && found.values.get(0) == input.values.get(at)
+            *is_genuine = match read_from(topics, partition, offset).await {
+                Ok(found) if found.offsets.first() == Some(&offset.0) => {
+                    found.values.get(0) == input.values.get(at)
                 }
                 Err(error) if error.kind.is_retriable() => return Err(error.into()),
-                Err(_) => {}
-            }
+                _ => contains(&self.unchecked, letters, input.offsets[at]),
+            };
         }
         Ok(all)
     }
@@ -303,6 +306,11 @@ impl Route {
         }
         Ok(results)
     }
+}
+
+fn contains(spans: &[Span], partition: TopicPartition, offset: i64) -> bool {
+    let has_offset = |span: &Span| span.range(partition).contains(&Offset(offset));
+    spans.iter().any(has_offset)
 }
 
 /// Names a function as it is deployed at the time of each call.

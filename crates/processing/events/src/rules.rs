@@ -3,9 +3,11 @@
 //! Each target is a lane with the target's id as its name. A replay and a redelivery are further
 //! lanes of the target, `<id>:replay-<number>` and `<id>:redelivery`, whose spans have an end.
 
+mod dead_letters;
 mod repeat;
 mod trace;
 
+pub use dead_letters::LetterCounts;
 pub use repeat::Repeat;
 
 use crate::connection::Connections;
@@ -39,6 +41,8 @@ use std::sync::Arc;
 const REDELIVERY: &str = ":redelivery";
 /// Name of the span that starts at the last change of the pattern. No lane reads it.
 const PATTERN_SPAN: &str = ":pattern";
+/// Name of each span of dead letters that are sent even if their origin is gone. A deploy ends it.
+const UNCHECKED_SPAN: &str = ":unchecked";
 /// Name of each span of the input in which the rule was disabled. The current one has no end.
 const DISABLED_SPAN: &str = ":disabled";
 /// Number of such spans that a rule remembers.
@@ -102,6 +106,9 @@ impl Rules {
                 let mut route = Route::new(self.0.clone(), rule.clone(), number, source);
                 if source == Source::Input {
                     route.skipped = disabled_spans(spans);
+                } else {
+                    let unchecked = spans.iter().filter(|span| span.lane == UNCHECKED_SPAN);
+                    route.unchecked = unchecked.cloned().collect();
                 }
                 let route = Arc::new(route);
                 let output = target.to.topic();

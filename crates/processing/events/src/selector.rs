@@ -5,6 +5,7 @@ use crate::spec::Envelope;
 use millstream_pattern::{Event, Matcher};
 use millstream_record::Columns;
 use millstream_task::{Filter, Selector, TARGET_HEADER};
+use millstream_types::Offset;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -69,6 +70,13 @@ pub fn failed_target(records: &Columns, at: usize) -> Option<(String, String)> {
     let rule = header(records, at, "millstream.deployment")?.strip_prefix("rule/")?;
     let target = header(records, at, TARGET_HEADER)?;
     Some((rule.to_owned(), target.to_owned()))
+}
+
+/// Returns the index of the partition and the offset that a dead letter names as its origin.
+pub fn origin_of(records: &Columns, at: usize) -> Option<(usize, Offset)> {
+    let index = header(records, at, "millstream.source.partition")?;
+    let offset = header(records, at, "millstream.source.offset")?;
+    Some((index.parse().ok()?, Offset(offset.parse().ok()?)))
 }
 
 impl Selector for RuleSelector {

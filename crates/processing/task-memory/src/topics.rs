@@ -462,6 +462,13 @@ impl Topics for MemoryTopics {
         Ok(self.state.lock().log(partition)?.bounds())
     }
 
+    async fn readable_bytes(&self, topic: &TopicView) -> u64 {
+        let state = self.state.lock();
+        let logs = state.logs.iter().filter(|(at, _)| at.topic == topic.id);
+        let batches = logs.flat_map(|(_, log)| log.committed());
+        batches.map(|records| records.payload_bytes() as u64).sum()
+    }
+
     async fn log_end(&self, partition: TopicPartition) -> Result<Offset, Error> {
         Ok(Offset(self.state.lock().log(partition)?.end))
     }

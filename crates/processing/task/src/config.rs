@@ -27,6 +27,9 @@ pub struct Config {
     /// Maximum size of keys, values and headers in one append, in bytes. A higher value makes
     /// larger batches; the log refuses batches above `max.message.bytes`.
     pub append_bytes_max: usize,
+    /// Size in bytes at which a dead-letter topic without a retention stops its writers
+    /// (`task.dead.letters.bytes`).
+    pub dead_letter_bytes_max: u64,
     /// Limits on a decompressed batch.
     pub batch: Limits,
     /// Folder of the local copies, which is created on demand. Without one, state stays in memory.
@@ -45,6 +48,7 @@ impl Default for Config {
             retry_max: Duration::from_secs(30),
             stop_grace: Duration::from_secs(10),
             append_bytes_max: 512 << 10,
+            dead_letter_bytes_max: 256 << 20,
             batch: Limits::default(),
             copies: None,
             test_clock: None,

@@ -17,6 +17,7 @@ mod feed;
 mod lanes;
 mod members;
 mod outlet;
+mod redelivered;
 mod run;
 mod store;
 

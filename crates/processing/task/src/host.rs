@@ -115,6 +115,7 @@ impl Host {
             runtime,
             history: Arc::default(),
             backfill: Arc::new(Backfill::new(topics.clone(), Starts::default(), None)),
+            store: store.clone(),
             cuts: Arc::new(Cuts::new(topics.clone())),
             topics,
             config,
@@ -150,6 +151,12 @@ impl Host {
 
     pub(crate) fn feature_level(&self) -> i16 {
         self.inner.store.feature_level()
+    }
+
+    /// Returns [`Config::dead_letter_bytes_max`].
+    #[must_use]
+    pub fn dead_letter_bytes_max(&self) -> u64 {
+        self.inner.context.config.dead_letter_bytes_max
     }
 
     pub(crate) fn context(&self) -> &Context {

@@ -9,15 +9,15 @@ use serde_json::json;
 use std::process::Command;
 use std::time::Duration;
 
-const DAY: Duration = Duration::from_secs(86_400);
-const SETTINGS: [&str; 5] = [
+pub(super) const DAY: Duration = Duration::from_secs(86_400);
+pub(super) const SETTINGS: [&str; 5] = [
     USERS,
     "num.partitions=1",
     "log.retention.check.interval.ms=200",
     "log.cleaner.backoff.ms=200",
     "tier.interval.ms=200",
 ];
-const ORDER: &str = r#"{"id":1,"user":"ada","kind":"buy","amount":700.0}"#;
+pub(super) const ORDER: &str = r#"{"id":1,"user":"ada","kind":"buy","amount":700.0}"#;
 const HOLDS: &str =
     "SELECT id FROM system.problems WHERE kind IN ('records_held', 'hold_ended') ORDER BY 1";
 const READERS: &str = r#"
@@ -222,9 +222,10 @@ fn the_commit_markers_of_a_view_go_before_its_tombstones_would() {
 }
 
 #[test]
-fn dead_letters_warn_before_they_expire() {
+fn dead_letters_in_a_topic_with_a_retention_warn_before_they_expire() {
     let node = Node::start_with_clock(&SETTINGS);
     let folder = empty(&node);
+    run(&folder, "topic create s-dead-letters");
     folder.rows("CREATE TABLE t (n int)");
     folder.rows("CREATE STREAM s WITH (on_error = 'dead-letter') AS SELECT 1 / n AS x FROM t");
     folder.rows("INSERT INTO t VALUES (0)");
@@ -347,14 +348,14 @@ fn log_bytes(node: &Node, topic: &str) -> u64 {
     empty(node).rows(&query)[0].parse().unwrap()
 }
 
-fn empty(node: &Node) -> Folder<'_> {
+pub(super) fn empty(node: &Node) -> Folder<'_> {
     let folder = Folder::new(node, "empty");
     folder.declare("");
     folder
 }
 
 #[track_caller]
-fn run(folder: &Folder<'_>, line: &str) {
+pub(super) fn run(folder: &Folder<'_>, line: &str) {
     folder.expect(line, 0, &[]);
 }
 
@@ -372,7 +373,7 @@ fn write_old(folder: &Folder<'_>, topic: &str) {
     );
 }
 
-fn until_counts(folder: &Folder<'_>, topics: &[&str], count: &str) {
+pub(super) fn until_counts(folder: &Folder<'_>, topics: &[&str], count: &str) {
     for topic in topics {
         until_rows(folder, &format!("SELECT count(*) FROM {topic:?}"), &[count]);
     }

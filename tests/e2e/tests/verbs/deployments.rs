@@ -494,7 +494,7 @@ fn trace_and_repeat(shell: &Shell<'_>, small: &str) {
             "rule replay large --from 2020-01-01T00:00:00Z --to 2999-01-01T00:00:00Z",
             5,
         ),
-        ("rule redeliver large --target default", 5),
+        ("rule redeliver large --target default --unchecked", 5),
     ] {
         ok(line);
         shell.wait_until_caught_up("rule", "large", "running");

@@ -39,13 +39,14 @@ async fn resend(
     let user = caller.clone();
     let outcome = caller.perform_steps(|steps| async move {
         let records = node.records();
-        let user = User(user, steps);
+        let user = User(user, steps, node.host.dead_letter_bytes_max());
         records.resend(&name, &request, &node.resends, &user).await
     });
     Ok(Json(outcome.await?))
 }
 
-struct User(Caller, Steps);
+/// The caller, its audit, and the limit of a dead-letter topic in bytes.
+struct User(Caller, Steps, u64);
 
 #[async_trait]
 impl Sender for User {
@@ -63,6 +64,10 @@ impl Sender for User {
 
     fn require_write(&self, topic: &str) -> Result<(), Error> {
         self.0.require(Right::Write(topic))
+    }
+
+    fn deletes_from_bytes(&self, topic: &str) -> Option<u64> {
+        self.0.may(Right::Delete(topic)).then_some(self.2 / 2)
     }
 
     async fn pace(&self, bytes: usize) -> Result<(), Error> {

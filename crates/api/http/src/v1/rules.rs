@@ -34,6 +34,7 @@ pub fn routes() -> Api {
     let replay_doc = RouteDoc::new(
         "Send the matching events of a time span, or one event, to the targets of a rule again.",
     );
+    let redelivered = json!({"name": "big", "generation": 1, "targets": ["default"], "dead_letters": 3, "unsendable": 0});
     let redeliver_doc =
         RouteDoc::new("Send the dead letters of a rule again, each to its own target.");
     let test_doc =
@@ -62,7 +63,7 @@ pub fn routes() -> Api {
             replay_doc
                 .needs(Permission::Login)
                 .request::<Replay>(json!({"from": "2026-01-31T12:00:00Z"}))
-                .response_like(started.clone()),
+                .response_like(started),
         )
         .post(
             "/v1/rules/{name}/redeliver",
@@ -70,7 +71,7 @@ pub fn routes() -> Api {
             redeliver_doc
                 .needs(Permission::Login)
                 .request::<Redeliver>(json!({}))
-                .response_like(started),
+                .response_like(redelivered),
         )
 }
 
@@ -105,6 +106,9 @@ struct Replay {
 struct Redeliver {
     /// Id of the only target; all by default.
     target: Option<String>,
+    /// Also sends the dead letters whose events the rule's input no longer has.
+    #[serde(default)]
+    unchecked: bool,
 }
 
 #[derive(Deserialize)]
@@ -222,9 +226,11 @@ async fn redeliver(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    JsonBody(Redeliver { target }): JsonBody<Redeliver>,
+    JsonBody(request): JsonBody<Redeliver>,
 ) -> ApiResult<Json<Value>> {
-    repeat(&node, &caller, &name, target, Repeat::DeadLetters).await
+    let is_unchecked = request.unchecked;
+    let what = Repeat::DeadLetters { is_unchecked };
+    repeat(&node, &caller, &name, request.target, what).await
 }
 
 async fn repeat(
@@ -235,19 +241,20 @@ async fn repeat(
     what: Repeat,
 ) -> ApiResult<Json<Value>> {
     let stored = visible(node, caller, name)?;
-    let action = match what {
-        Repeat::DeadLetters => "redeliver",
-        _ => "replay",
-    };
+    let is_redelivery = matches!(what, Repeat::DeadLetters { .. });
+    let action = if is_redelivery { "redeliver" } else { "replay" };
     let rule = caller.target_of(Intent::Control, &stored.key);
     let generation = stored.generation;
     let rules = node.rules.clone();
     let host = node.host.clone();
     let work = async move { rules.repeat(&host, &stored, target.as_deref(), &what).await };
-    let targets = caller.perform(action, rule, work).await?;
-    Ok(Json(
-        json!({"name": name, "generation": generation, "targets": targets}),
-    ))
+    let (targets, counts) = caller.perform(action, rule, work).await?;
+    let mut answer = json!({"name": name, "generation": generation, "targets": targets});
+    if is_redelivery {
+        answer["dead_letters"] = json!(counts.sendable);
+        answer["unsendable"] = json!(counts.unsendable);
+    }
+    Ok(Json(answer))
 }
 
 fn visible(node: &Node, caller: &Caller, name: &str) -> ApiResult<Deployment> {

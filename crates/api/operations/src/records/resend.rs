@@ -119,6 +119,11 @@ pub trait Sender: Send + Sync {
     fn may_write(&self, topic: &str) -> bool;
     /// Checks the right to write to a topic, and audits a refusal.
     fn require_write(&self, topic: &str) -> Result<(), Error>;
+    /// Returns the size of a topic from which its dead letters are deleted once they are sent, or
+    /// `None` if this user may not delete them.
+    fn deletes_from_bytes(&self, _topic: &str) -> Option<u64> {
+        None
+    }
     /// Audits committed records.
     fn audit(&self, from: &str, to: &str, records: usize);
     /// Waits until the user's quota admits records of this size. Fails if its login ends.
@@ -207,6 +212,15 @@ impl Records {
         for (partition, range, offsets) in ranges {
             let sent = job.send_partition(partition, range, offsets).await;
             sent.map_err(|error| job.outcome.with_progress(error))?;
+        }
+        // A smaller topic keeps them, so that they can be looked at and sent once more.
+        if !request.dry_run
+            && topic.never_expires()
+            && let Some(bytes_min) = sender.deletes_from_bytes(name)
+            && self.topics.readable_bytes(&topic).await >= bytes_min
+        {
+            let deleted = history.delete_sent(self, &topic).await;
+            deleted.map_err(|error| job.outcome.with_progress(error))?;
         }
         job.outcome.or_unauthorized()
     }

@@ -58,7 +58,14 @@ enum Verb {
         rule: Option<String>,
     },
     /// Send the dead letters of a rule again, each to its own target.
-    Redeliver(Repeat),
+    Redeliver {
+        #[command(flatten)]
+        repeat: Repeat,
+        /// Also send those whose events the rule's input no longer has. Any writer of the
+        /// dead-letter topic could have forged them.
+        #[arg(long)]
+        unchecked: bool,
+    },
     /// Send the events of a time span, or one event, to the targets of one rule again.
     Replay {
         #[command(flatten)]
@@ -191,10 +198,9 @@ pub async fn run(command: Rule) -> Result<(), Error> {
             let path = format!("/v1/buses/{}/events/{}{query}", segment(&bus), segment(&id));
             print_trace(node.output, &id, &client.get(&path).await?)
         }
-        Verb::Redeliver(repeat) => {
-            repeat
-                .run(&client, node.output, "redeliver", json!({}))
-                .await
+        Verb::Redeliver { repeat, unchecked } => {
+            let body = json!({"unchecked": unchecked});
+            repeat.run(&client, node.output, "redeliver", body).await
         }
         Verb::Replay {
             repeat,
@@ -243,9 +249,18 @@ impl Repeat {
         body["target"] = json!(self.target);
         let path = format!("/v1/rules/{}/{verb}", segment(name));
         let answer = client.call(Method::POST, &path, &body).await?;
-        let sentence =
-            format!("{name}: sending again; `millstream rule list` shows the rest as lag");
-        print_result(format, &sentence, &answer)
+        let lag = "`millstream rule list` shows the rest as lag";
+        let sent = match answer["dead_letters"].as_u64() {
+            None => format!("sending again; {lag}"),
+            Some(0) => "nothing sent, because it has no new dead letter to send".to_owned(),
+            Some(1) => format!("sending 1 dead letter again; {lag}"),
+            Some(count) => format!("sending {count} dead letters again; {lag}"),
+        };
+        let left = match answer["unsendable"].as_u64() {
+            None | Some(0) => String::new(),
+            Some(count) => format!("; {count} left that it can't read or that no longer match"),
+        };
+        print_result(format, &format!("{name}: {sent}{left}"), &answer)
     }
 }
 

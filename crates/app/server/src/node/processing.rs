@@ -81,6 +81,7 @@ impl Parts {
     ) -> (Host, Arc<ConnectorHost>) {
         let mut config = TaskConfig {
             commit_interval: self.settings.task_commit_interval,
+            dead_letter_bytes_max: self.settings.dead_letter_bytes_max,
             copies: self
                 .stand_ins
                 .is_none()

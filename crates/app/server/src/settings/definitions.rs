@@ -159,6 +159,13 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "Interval in milliseconds at which functions, streams, connectors and rules commit their outputs and progress. A source with 8 KiB to 1 MiB of new records commits after a third of it. A higher value costs less, delays exactly-once outputs and repeats more work after a crash.",
     )
     .min(1),
+    ConfigDef::new(
+        "task.dead.letters.bytes",
+        Long,
+        "268435456",
+        "Size in bytes at which a dead-letter topic with retention.ms=-1 stops the deployments that write to it, until its dead letters are sent again or deleted. A higher value lets them go on for longer and needs more disk.",
+    )
+    .min(1),
     ConfigDef::new("tier.backup.enable", Boolean, "false", "Starts a backup of the whole cluster in tier.url, for `millstream tier restore`. The cluster keeps that decision, also without the option, until `millstream tier backup --end`."),
     ConfigDef::new(
         "tier.backup.interval.ms",

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest search in one topic.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
+pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
 /// Number of offsets of a partition that a search reads before it goes further back.
 const WINDOW: i64 = 20_000;
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -28,7 +28,7 @@ const FOUND_BYTES_MAX: usize = 16 << 20;
 /// Allowance for the difference between the clocks of nodes.
 const CLOCK_SKEW_MS: i64 = 60_000;
 
-type Wanted = Arc<dyn Fn(&Columns, usize) -> bool + Send + Sync>;
+pub(super) type Wanted = Arc<dyn Fn(&Columns, usize) -> bool + Send + Sync>;
 /// A record with its partition.
 type Found = (TopicPartition, Columns);
 
@@ -230,7 +230,7 @@ impl Rules {
         Ok(found)
     }
 
-    async fn search(
+    pub(super) async fn search(
         &self,
         partition: TopicPartition,
         offsets: Range<Offset>,

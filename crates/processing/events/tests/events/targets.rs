@@ -2,14 +2,18 @@
 
 use crate::endpoint::Endpoint;
 use crate::harness::{Harness, event, put, until};
-use millstream_events::{DEAD_LETTER_TOPIC, Repeat};
+use millstream_events::{DEAD_LETTER_TOPIC, LetterCounts, Repeat};
 use millstream_record::Columns;
 use millstream_secret as secret;
 use millstream_task::{DeploymentKey, State, Topics};
-use millstream_types::{ErrorKind, TimestampMs, TopicPartition};
+use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+const REDELIVER: Repeat = Repeat::DeadLetters {
+    is_unchecked: false,
+};
 
 fn rule(targets: Value) -> Value {
     json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "targets": targets})
@@ -247,6 +251,10 @@ async fn the_rules_of_a_destination_share_its_rate_limit() {
 #[tokio::test]
 async fn a_dead_letter_is_traced_and_goes_again_to_its_own_target() {
     let harness = Harness::new().await;
+    // The shared topic of an earlier release has a retention, and keeps what was sent again.
+    let options = BTreeMap::new();
+    let shared = harness.topics.create(DEAD_LETTER_TOPIC, 2, &options);
+    shared.await.unwrap();
     let api = Endpoint::start(&harness.runtime.tasks, &[400, 404]).await;
     let targets = json!([{"id": "api", "http": {"url": api.url}}, {"id": "copy", "topic": "out"}]);
     let key = harness.rule(rule(targets)).await.unwrap();
@@ -272,7 +280,7 @@ async fn a_dead_letter_is_traced_and_goes_again_to_its_own_target() {
             attempts.map(|one| one["status"].clone()).collect::<Value>(),
             statuses
         );
-        repeat(&harness, &key, Repeat::DeadLetters).await;
+        repeat(&harness, &key, REDELIVER).await;
     }
     // The dead letter of a redelivery still names the time of the event.
     let all = |topic: &str| [0, 1].map(|index| harness.topics.records(topic, index));
@@ -293,10 +301,44 @@ async fn a_dead_letter_is_traced_and_goes_again_to_its_own_target() {
         .append(first_partition(&harness, DEAD_LETTER_TOPIC), &forged)
         .await
         .unwrap();
-    repeat(&harness, &key, Repeat::DeadLetters).await;
+    repeat(&harness, &key, REDELIVER).await;
     assert_eq!([api.requests().len(), harness.values("out").len()], [3, 1]);
     let unknown = harness.rules.trace(&harness.host, "shop", "2", None).await;
     assert_eq!(unknown.unwrap_err().kind, ErrorKind::NotFound);
+}
+
+#[tokio::test]
+async fn a_dead_letter_outlives_its_event_and_goes_when_it_is_sent() {
+    let harness = Harness::new().await;
+    let api = Endpoint::start(&harness.runtime.tasks, &[400, 400]).await;
+    let mut keys = Vec::new();
+    for name in ["a", "b"] {
+        let targets = json!([{"id": "api", "http": {"url": api.url}}]);
+        keys.push(harness.named_rule(name, rule(targets)).await.unwrap());
+    }
+    send(&harness, 1).await;
+    let letters = || harness.values(DEAD_LETTER_TOPIC).len();
+    until("both rules give up", || letters() == 2).await;
+    drained(&harness).await;
+    for partition in [0, 1] {
+        let end = Offset(i64::MAX);
+        harness.topics.delete_before("bus.shop", partition, end);
+    }
+    let redeliver = async |key: &DeploymentKey, is_unchecked: bool| {
+        let stored = harness.host.deployment(key).unwrap();
+        let what = Repeat::DeadLetters { is_unchecked };
+        let answer = harness.rules.repeat(&harness.host, &stored, None, &what);
+        answer.await.map(|(_, counts)| counts)
+    };
+    for (key, requests) in keys.iter().zip([3, 4]) {
+        let refusal = redeliver(key, false).await.unwrap_err();
+        assert!(refusal.message.contains("--unchecked"), "{refusal}");
+        assert_eq!(redeliver(key, true).await.unwrap().sendable, 1);
+        until("the event arrives", || api.requests().len() == requests).await;
+        let again = redeliver(key, false).await.unwrap();
+        assert_eq!(again, LetterCounts::default());
+    }
+    until("the dead letters are deleted", || letters() == 0).await;
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use crate::context::Halt;
 use crate::input::Input;
 use crate::input::start;
 use crate::notes::Note;
-use crate::output::dead_letters::{CAUSE_HEADERS, original_time};
+use crate::output::dead_letters::{self, CAUSE_HEADERS, original_time};
 use crate::output::handle::TaskHandle;
 use crate::output::policy;
 use crate::repeats::Reading;
@@ -30,7 +30,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Maximum number of log bytes per read.
-const READ_BYTES_MAX: usize = 1 << 20;
+pub(super) const READ_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Cursor {
     pub lane: Arc<RunningLane>,
@@ -97,6 +97,8 @@ impl Attempt for CursorAttempt<'_> {
         };
         End::Halted(match error_scope(error.kind) {
             ErrorScope::Attempt => Halt::Aborted(error),
+            // The next attempt starts behind the dead letters that were deleted during this one.
+            ErrorScope::Records if self.lane.plan.reads_dead_letters => Halt::Aborted(error),
             ErrorScope::Records | ErrorScope::Deployment => Halt::Failed(error),
         })
     }
@@ -197,8 +199,8 @@ impl Cursor {
             inputs,
         )
         .await?;
-        let dead_letters = slice::from_ref(&plan.dead_letter_topic);
-        start::create_topics(&lanes.context, dead_letters, topic.partitions, &[]).await?;
+        let letters = Some(plan.dead_letter_topic.as_str());
+        dead_letters::create(&lanes.context, letters, topic.partitions).await?;
         let stored = lanes.position(plan, partition).await?;
         let input = Input {
             topic: topic.name.clone(),
@@ -209,9 +211,7 @@ impl Cursor {
             .bounds(partition)
             .await
             .map_err(|error| input.explain(error))?;
-        let position = lanes
-            .start(plan, &input, stored, bounds.leader_epoch)
-            .await?;
+        let position = lanes.start(plan, &input, stored, bounds).await?;
         let offsets = position.unwrap_or(bounds.log_start)..plan.end(partition);
         progress.update(|task| {
             task.holds_retries |= plan.backlog.contains(&partition);
@@ -377,6 +377,11 @@ impl Cursor {
             let end = len.min(start.saturating_add(part_len));
             let part = taken.part(start..end);
             let outcome = self.process(operator.as_mut(), &part).await?;
+            let RunningLane { plan, lanes, .. } = &*self.lane;
+            if !outcome.failures.is_empty() && !plan.reads_dead_letters {
+                // In the outlet, a full topic would abort the transaction of other lanes too.
+                dead_letters::check_room(&lanes.context, &plan.dead_letter_topic).await?;
+            }
             if has_more || end < len {
                 outlet.hurry.notify_one();
             }

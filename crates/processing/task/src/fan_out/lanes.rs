@@ -10,7 +10,9 @@ use crate::deployment::pending::LaneMove;
 use crate::input::Input;
 use crate::input::start;
 use crate::input::tombstones::TombstoneWatch;
-use crate::{Deployment, DeploymentKey, Error, Owner, Owners, RecordCount, ResetTo, TopicView};
+use crate::{
+    Bounds, Deployment, DeploymentKey, Error, Owner, Owners, RecordCount, ResetTo, TopicView,
+};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -224,18 +226,24 @@ impl Lanes {
         Ok(stored.unwrap_or(new))
     }
 
-    /// Returns the offset at which a cursor starts in the leader epoch `epoch`, or `None` for the
+    /// Returns the offset at which a cursor starts in a log with these bounds, or `None` for the
     /// start of the log. A cursor that has passed lost records goes back to the first new one.
     pub(super) async fn start(
         &self,
         lane: &Lane,
         input: &Input,
         stored: Option<InputPosition>,
-        epoch: LeaderEpoch,
+        bounds: Bounds,
     ) -> Result<Option<Offset>, Error> {
         let Some(position) = stored else {
             return Ok(None);
         };
+        if lane.reads_dead_letters {
+            // Another lane or a user can have deleted the dead letters before the log start.
+            let first = bounds.log_start.min(lane.end(input.partition));
+            return Ok(Some(position.offset.max(first)));
+        }
+        let epoch = bounds.leader_epoch;
         // A lane with an end only replays old records, so it does not go back for new ones.
         if position.epoch >= epoch || lane.end(input.partition) != NO_END {
             return Ok(Some(position.offset));

@@ -133,7 +133,9 @@ impl Runner {
                 }
             }
         };
-        futures::future::join(join_all(runs), supervise).await;
+        let redeliveries = lanes.iter().filter(|lane| lane.plan.reads_dead_letters);
+        let deletions = Vec::from_iter(redeliveries.map(|lane| lane.delete_redelivered()));
+        futures::future::join3(join_all(runs), supervise, join_all(deletions)).await;
         Err(Halt::Stopped)
     }
 

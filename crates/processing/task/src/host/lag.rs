@@ -25,6 +25,7 @@ impl Host {
             for status in &mut *all {
                 self.count_lag(status, &mut counted).await;
                 self.add_hidden_outputs(status, &mut readable).await;
+                self.count_deleted_late_rows(status).await;
             }
             for note in self.inner.positions.known_keys(STALE_NOTE).await {
                 self.warn_of_stale_output(&note, all);
@@ -52,6 +53,23 @@ impl Host {
             () = counted => {}
             () = self.inner.context.runtime.clock.sleep(COUNT_TIME_MAX) => {}
         }
+    }
+
+    /// Compares the late rows that a query has counted with those in its second output. So the
+    /// count needs no state of its own, and is right after a failover.
+    async fn count_deleted_late_rows(&self, status: &mut DeploymentStatus) -> Option<()> {
+        let topics = &self.inner.context.topics;
+        let query = status.query.as_mut()?;
+        let mut deleted = query.late_rows.filter(|rows| *rows > 0)?;
+        let topic = topics.topic(status.outputs.get(1)?)?;
+        if topics.has_lost_start(&topic).await.ok()? {
+            for partition in topic.topic_partitions() {
+                let kept = topics.count(partition, Offset::ZERO..Offset(i64::MAX));
+                deleted = deleted.saturating_sub(kept.await.ok()?.records);
+            }
+            query.late_rows_deleted = Some(deleted);
+        }
+        Some(())
     }
 
     /// Warns if the output in this key of a [`STALE_NOTE`] has got a reader that needs repeats.

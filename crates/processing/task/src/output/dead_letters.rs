@@ -1,12 +1,16 @@
 //! Writes dead letters. If the topic refuses one, it is written again without its largest parts, so
 //! that none is lost.
+//!
+//! A dead-letter topic that a task creates has no retention. A limit of bytes stops its writers
+//! instead, until its dead letters are sent again or deleted.
 
-use crate::context::Halt;
+use crate::context::{Context, Halt};
 use crate::input::start;
 use crate::output::writer::{Refusal, Write, Writer};
-use crate::{Error, State};
+use crate::{Error, State, TopicView};
 use millstream_record::Columns;
 use millstream_types::ErrorKind;
+use std::collections::BTreeMap;
 
 /// Header with the reason why a record became a dead letter.
 pub(crate) const ERROR: &str = "millstream.error";
@@ -41,6 +45,50 @@ pub(crate) struct DeadLetterTopic<'a> {
     pub partitions: i32,
     /// Partition for dead letters without a key.
     pub keyless_partition: i32,
+    /// Unset for a task that sends the dead letters of this topic again. It must not wait for
+    /// room, because only its end makes some.
+    pub is_limited: bool,
+}
+
+/// Returns the options of a new dead-letter topic, which keeps its records whatever the node's
+/// defaults are. The log frees the space of deleted records by segments, so these are small.
+#[must_use]
+pub fn dead_letter_options() -> BTreeMap<String, String> {
+    let options = [
+        ("cleanup.policy", "delete"),
+        ("retention.bytes", "-1"),
+        ("retention.ms", "-1"),
+        ("segment.bytes", "67108864"),
+    ];
+    BTreeMap::from(options.map(|(name, value)| (name.to_owned(), value.to_owned())))
+}
+
+/// Creates the dead-letter topic of a deployment, if it has one that does not exist.
+pub(crate) async fn create(
+    context: &Context,
+    name: Option<&str>,
+    partitions: i32,
+) -> Result<(), Error> {
+    let Some(name) = name else { return Ok(()) };
+    let topics = context.topics.as_ref();
+    topics.check_writable(name)?;
+    start::create_topic(topics, name, partitions, &dead_letter_options()).await
+}
+
+/// Returns a retriable error while a dead-letter topic is at its limit.
+pub(crate) async fn check_room(context: &Context, name: &str) -> Result<(), Error> {
+    let Some(topic) = context.topics.topic(name).filter(TopicView::never_expires) else {
+        return Ok(());
+    };
+    let bytes = context.topics.readable_bytes(&topic).await;
+    let bytes_max = context.config.dead_letter_bytes_max;
+    if bytes < bytes_max {
+        return Ok(());
+    }
+    let message = format!(
+        "the dead-letter topic {name:?} is full: it has {bytes} bytes, and task.dead.letters.bytes is {bytes_max}; send its dead letters again with `millstream topic resend {name} --all` (those of a rule with `rule redeliver`), or drop them with `millstream topic empty {name}`, and the task continues automatically"
+    );
+    Err(Error::new(ErrorKind::Unavailable, message))
 }
 
 /// Parts omitted from a dead letter.
@@ -57,7 +105,7 @@ enum Omitted {
 impl Writer<'_> {
     /// Writes dead letters. If the topic refuses one, it is written again without its value, and
     /// then with only its reason and origin. If the topic was deleted, it is created again. If the
-    /// topic accepts nothing, the task retries and its status shows the error.
+    /// topic is full or accepts nothing, the task retries and its status shows the error.
     pub async fn write_dead_letters(
         &self,
         topic: DeadLetterTopic<'_>,
@@ -98,7 +146,11 @@ impl Writer<'_> {
         topic: DeadLetterTopic<'_>,
         dead_letters: &Columns,
     ) -> Result<Option<(Columns, Error)>, Halt> {
-        match start::create_topics(self.context, &[name.to_owned()], topic.partitions, &[]).await {
+        let mut prepared = create(self.context, Some(name), topic.partitions).await;
+        if prepared.is_ok() && topic.is_limited {
+            prepared = check_room(self.context, name).await;
+        }
+        match prepared {
             Ok(()) => {}
             Err(error) if error.kind.is_retriable() => {
                 return Ok(Some((dead_letters.clone(), error)));
@@ -227,7 +279,7 @@ fn push_without(shorter: &mut Columns, dead_letters: &Columns, at: usize, omitte
 }
 
 /// Returns the last header with that name. A record that was a dead letter before has several.
-fn cause<'a>(dead_letters: &'a Columns, at: usize, name: &str) -> Option<&'a [u8]> {
+pub(crate) fn cause<'a>(dead_letters: &'a Columns, at: usize, name: &str) -> Option<&'a [u8]> {
     dead_letters
         .headers
         .get(at)

@@ -338,6 +338,7 @@ impl TaskHandle {
             name,
             partitions: self.job.partitions,
             keyless_partition,
+            is_limited: name != Some(self.input.topic.as_str()),
         };
         self.writer()
             .write_dead_letters(topic, &decision.dead_letters)

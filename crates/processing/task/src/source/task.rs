@@ -572,6 +572,7 @@ impl SourceTask {
             name: dead_letter_topic.as_deref(),
             partitions: *partitions,
             keyless_partition: self.batches,
+            is_limited: true,
         };
         self.writer().write_dead_letters(topic, &dead_letters).await
     }

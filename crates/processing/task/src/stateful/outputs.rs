@@ -4,9 +4,12 @@
 use super::changelog::Checkpoint;
 use super::{StatefulOutput, StatefulPlan};
 use crate::context::Context;
-use crate::{DeploymentStatus, Error, TopicView, check_not_internal};
+use crate::{DeploymentStatus, Error, TopicView, check_not_internal, dead_letter_options};
 use millstream_types::{ErrorKind, TopicId};
 use std::collections::BTreeMap;
+
+/// Size from which a new topic of late rows loses its oldest ones.
+const LATE_ROWS_BYTES_MAX: u64 = 1 << 30;
 
 /// Content of the topic of a view.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,16 +66,17 @@ pub(super) async fn prepare_view(
         {
             check_results(context, output, checkpoint.output).await?;
         }
+        let inputs: Option<&[TopicView]> = ids.is_empty().then(Default::default);
         ids.push(match context.topics.topic(&output.topic) {
             None if is_replacement => {
-                let configs = configs(context, output, &[])?;
+                let configs = configs(context, output, inputs)?;
                 let topics = &context.topics;
                 topics
                     .renew(&output.topic, output.partitions, &configs)
                     .await?
                     .id
             }
-            None => create(context, output, &[]).await?,
+            None => create(context, output, inputs).await?,
             Some(topic) if checkpoint.is_none() => clear(context, output, &topic).await?,
             Some(topic) => topic.id,
         });
@@ -90,9 +94,7 @@ pub(super) async fn prepare_stream(
     for output in &plan.outputs {
         check_not_internal(&output.topic)?;
         ids.push(match context.topics.topic(&output.topic) {
-            // Only the results have the timestamps of the inputs.
-            None if ids.is_empty() => create(context, output, streams).await?,
-            None => create(context, output, &[]).await?,
+            None => create(context, output, ids.is_empty().then_some(streams)).await?,
             Some(topic) => topic.id,
         });
     }
@@ -131,7 +133,7 @@ pub(super) async fn check_results(
 async fn create(
     context: &Context,
     output: &StatefulOutput,
-    inputs: &[TopicView],
+    inputs: Option<&[TopicView]>,
 ) -> Result<TopicId, Error> {
     let configs = configs(context, output, inputs)?;
     let created = context
@@ -140,12 +142,23 @@ async fn create(
     Ok(created.await?.id)
 }
 
+/// Returns the options of a new output. The first one has the results, which get the timestamps
+/// of the `inputs`. The other one has the late rows, which only a limit of bytes removes.
 fn configs(
     context: &Context,
     output: &StatefulOutput,
-    inputs: &[TopicView],
+    inputs: Option<&[TopicView]>,
 ) -> Result<BTreeMap<String, String>, Error> {
-    let mut configs = context.output_configs(inputs)?;
+    let mut configs = if let Some(inputs) = inputs {
+        context.output_configs(inputs)?
+    } else {
+        let mut late = dead_letter_options();
+        late.insert(
+            "retention.bytes".to_owned(),
+            LATE_ROWS_BYTES_MAX.to_string(),
+        );
+        late
+    };
     configs.extend(output.configs.clone());
     Ok(configs)
 }

@@ -16,6 +16,7 @@ use crate::context::Halt;
 use crate::input::latest;
 use crate::input::pattern::Subscription;
 use crate::input::start;
+use crate::output::dead_letters;
 use crate::output::handle::Job;
 use crate::runner::Runner;
 use crate::status::instruments::TaskMetrics;
@@ -291,8 +292,8 @@ impl Opening<'_> {
         let Self {
             runner, plan, job, ..
         } = self;
-        let dead_letters = job.dead_letter_topic.as_slice();
-        let created = start::create_topics(&runner.context, dead_letters, job.partitions, &[]);
+        let letters = job.dead_letter_topic.as_deref();
+        let created = dead_letters::create(&runner.context, letters, job.partitions);
         created.await.map_err(halt)?;
         let task = StatefulTask {
             runner,

@@ -5,6 +5,7 @@
 
 use super::{StatefulPlan, changelog};
 use crate::input::start;
+use crate::output::dead_letters;
 use crate::output::handle::Job;
 use crate::runner::Runner;
 use crate::{Error, TopicView, check_partitions};
@@ -92,8 +93,7 @@ impl Runner {
             );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
-        let dead_letters = job.dead_letter_topic.as_slice();
-        start::create_topics(context, dead_letters, job.partitions, &[]).await
+        dead_letters::create(context, job.dead_letter_topic.as_deref(), job.partitions).await
     }
 
     pub(super) async fn create_function_outputs(

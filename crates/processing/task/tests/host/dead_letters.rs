@@ -3,7 +3,7 @@
 use crate::harness::{Node, header, key, spec, state};
 use millstream_record::Columns;
 use millstream_task::{State, Topics};
-use millstream_types::{PartitionIndex, TopicPartition};
+use millstream_types::{Offset, PartitionIndex, TopicPartition};
 use serde_json::{Value, json};
 
 /// Returns a spec for each processing guarantee.
@@ -143,5 +143,25 @@ async fn an_unwritable_dead_letter_topic_blocks_the_task() {
         all_done(&node, 1).await;
         assert_eq!(node.values("dead", 0), ["bad"]);
         assert_eq!(state(&host, &key(), State::Running).await.error, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_dead_letter_topic_blocks_the_task_until_it_has_room() {
+    for spec in specs() {
+        let mut node = Node::new();
+        node.config.dead_letter_bytes_max = 1;
+        node.topic("in", 1).await;
+        node.produce("in", 0, &["bad1"]).await;
+        let host = node.start();
+        host.deploy(key(), spec).await.unwrap();
+        all_done(&node, 1).await;
+        node.produce("in", 0, &["bad2"]).await;
+        let error = state(&host, &key(), State::Retrying).await.error.unwrap();
+        assert!(error.message.contains("\"dead\" is full"), "{error:?}");
+        assert_eq!(node.values("dead", 0), ["bad1"]);
+        node.topics.delete_before("dead", 0, Offset(1));
+        all_done(&node, 2).await;
+        assert_eq!(node.values("dead", 0), ["bad2"]);
     }
 }

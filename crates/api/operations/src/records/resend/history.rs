@@ -146,6 +146,16 @@ impl ResendHistory {
         Ok(all)
     }
 
+    /// Deletes the dead letters of each partition before the first record that was not sent.
+    pub(super) async fn delete_sent(&self, log: &Records, topic: &TopicView) -> Result<(), Error> {
+        for (partition, end) in self.first_unsent(log, topic).await? {
+            if end > log.topics.bounds(partition).await?.log_start {
+                log.topics.delete_records(partition, end).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Writes records that are stored in the partition `from`, in the order of their offsets, and
     /// remembers the dead letters among them. Returns one outcome per record.
     pub(super) async fn send(

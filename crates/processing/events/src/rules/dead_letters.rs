@@ -1,0 +1,106 @@
+//! Counts the dead letters of a target before a redelivery, so that its answer is true.
+
+use super::Rules;
+use super::trace::{SEARCH_TIME_MAX, Wanted};
+use crate::route::Route;
+use crate::selector::{failed_target, origin_of};
+use millstream_record::Columns;
+use millstream_task::{Error, Span, TopicView};
+use millstream_types::Offset;
+use parking_lot::Mutex;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Numbers of the dead letters that no earlier redelivery covers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LetterCounts {
+    /// Dead letters that go to their target.
+    pub sendable: u64,
+    /// Those among them whose origin the input no longer has.
+    pub without_origin: u64,
+    /// Dead letters that the rule cannot read, or that do not match its pattern.
+    pub unsendable: u64,
+}
+
+impl Rules {
+    /// Adds the dead letters of a route in the span `next` to `counts`, except for those in `last`,
+    /// which is the span of the previous redelivery.
+    pub(super) async fn count_letters(
+        &self,
+        route: Route,
+        (last, next): (Option<Span>, &Span),
+        counts: LetterCounts,
+    ) -> Result<LetterCounts, Error> {
+        let ports = &self.0.ports;
+        let deadline = ports.runtime.clock.elapsed() + SEARCH_TIME_MAX;
+        let topic = ports.topics.topic(&route.target().dead_letter_topic);
+        let partitions = Vec::from_iter(topic.iter().flat_map(TopicView::topic_partitions));
+        let counter = Arc::new(Counter {
+            stored: self.stored_offsets(&route.rule.input.topic()).await?,
+            owner: Some((route.rule.name.clone(), route.target().id.clone())),
+            route,
+            counts: Mutex::new(counts),
+        });
+        for partition in partitions {
+            let Range { start, end } = next.range(partition);
+            let start = last
+                .as_ref()
+                .map_or(start, |it| it.range(partition).end.max(start));
+            let counter = counter.clone();
+            let wanted: Wanted = Arc::new(move |letters, at| {
+                if letters.offsets[at] < end.0 {
+                    counter.add(letters, at);
+                }
+                false
+            });
+            self.search(partition, start..end, &wanted, deadline)
+                .await?;
+        }
+        let counts = *counter.counts.lock();
+        Ok(counts)
+    }
+
+    /// Returns for each partition of a topic the offsets from which nothing was removed.
+    async fn stored_offsets(&self, name: &str) -> Result<Vec<Range<Offset>>, Error> {
+        let topics = &self.0.ports.topics;
+        let Some(topic) = topics.topic(name) else {
+            return Ok(Vec::new());
+        };
+        let mut all = Vec::new();
+        for partition in topic.topic_partitions() {
+            let bounds = topics.bounds(partition).await?;
+            let compaction = topics.compaction(partition).await?;
+            let compacted = compaction.map_or(Offset::ZERO, |it| it.target);
+            all.push(bounds.log_start.max(compacted)..bounds.high_watermark);
+        }
+        Ok(all)
+    }
+}
+
+struct Counter {
+    route: Route,
+    /// Rule and target of the route.
+    owner: Option<(String, String)>,
+    /// Offsets that the rule's input has, by partition.
+    stored: Vec<Range<Offset>>,
+    counts: Mutex<LetterCounts>,
+}
+
+impl Counter {
+    fn add(&self, letters: &Columns, at: usize) {
+        if failed_target(letters, at) != self.owner {
+            return;
+        }
+        let has_origin = origin_of(letters, at)
+            .and_then(|(index, offset)| Some(self.stored.get(index)?.contains(&offset)));
+        let is_accepted = self.route.accepted(letters, at).is_ok();
+        let mut counts = self.counts.lock();
+        match has_origin {
+            Some(has_origin) if is_accepted => {
+                counts.sendable += 1;
+                counts.without_origin += u64::from(!has_origin);
+            }
+            _ => counts.unsendable += 1,
+        }
+    }
+}
