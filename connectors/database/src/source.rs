@@ -14,6 +14,7 @@ mod capture;
 mod connector;
 mod database;
 pub mod debezium;
+pub mod doubt;
 mod encoder;
 pub mod json;
 mod layout;
@@ -31,7 +32,8 @@ mod verify;
 
 pub use connector::{SourceType, connector};
 pub use database::{
-    Change, Chunk, ChunkRequest, Committed, Context, Database, Event, Operation, Refused, Status,
+    Change, Chunk, ChunkRequest, Committed, Context, Cursor, Database, Event, Operation, Refused,
+    Status,
 };
 pub use layout::{BadValue, Layout};
 pub use marks::is_repeat;

@@ -4,6 +4,7 @@
 //! gives it the catalog, the binlog and chunks of rows, and writes nothing to the database.
 
 mod binlog;
+mod cascade;
 mod catalog;
 mod cells;
 mod changes;

@@ -3,6 +3,7 @@
 //! `MILLSTREAM_SCALE` multiplies the kills. Above 1, the test of MySQL has faults too, and the large
 //! transaction has a million rows.
 
+mod differences;
 mod new_readers;
 mod order;
 mod readers;

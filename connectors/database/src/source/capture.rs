@@ -1,6 +1,7 @@
 //! One selected table: its topic and schemas, and the decision to copy it again, to warn, or to
 //! hold it back.
 
+use super::doubt::{ARCHIVE, Doubt, RESTARTED, REWRITTEN};
 use super::layout::Layout;
 use super::outline::hash;
 use super::position::{Coverage, Hold, Stage, TablePosition};
@@ -36,6 +37,8 @@ pub(super) struct Capture {
     /// All keys that the log has written to the topic before the end of the first snapshot, or
     /// `None` if the topic can have others.
     pub written: Option<HashSet<Box<[u8]>>>,
+    /// Hashes of the keys whose rows a snapshot has not written again, if it writes only differences.
+    pub unchanged: Option<HashSet<u64>>,
     /// The rows of the topic, while a snapshot is compared with them.
     pub copy: Option<TopicCopy>,
     /// Key after which the search for the row of a [`Hold::Row`] continues.
@@ -60,8 +63,8 @@ pub(super) struct Opening {
 
 /// Effect of a new description on the rows that the topic has.
 pub(super) enum Outcome {
-    /// The rows are as before, unless one of these changes has altered them.
-    Doubts(Vec<String>),
+    /// The rows are as before, apart from doubts.
+    Kept,
     /// Its columns give the rows other values.
     Stale,
     Replaced,
@@ -104,14 +107,15 @@ impl Capture {
                     },
                     topic_id,
                     is_keyless,
-                    is_limited: stored.is_some_and(|stored| stored.is_limited),
+                    is_limited: stored.as_ref().is_some_and(|stored| stored.is_limited),
+                    excluded: stored.map(|stored| stored.excluded).unwrap_or_default(),
                     ..TablePosition::default()
                 };
                 if !opening.wants_snapshot || is_keyless && has_records {
                     position.stage = Stage::Done;
                     position.is_partial = !is_keyless;
                     if has_records {
-                        position.doubt("its capture has started again without a snapshot");
+                        position.doubt(RESTARTED);
                     }
                 } else if !has_records {
                     position.stage = Stage::First;
@@ -119,13 +123,7 @@ impl Capture {
                 position
             }
         };
-        if position.is_partial && opening.wants_snapshot {
-            position.restart();
-        }
-        let skips_rows = context.policy != ErrorPolicy::Fail;
-        position
-            .hold
-            .take_if(|hold| skips_rows && matches!(hold, Hold::Row(_)));
+        resume(&mut position, opening.wants_snapshot, context.policy);
         Ok(Self {
             name: opening.name,
             topic: opening.topic,
@@ -137,6 +135,7 @@ impl Capture {
             estimated_rows: None,
             records: Columns::default(),
             written,
+            unchanged: None,
             copy: None,
             probe_after: None,
             probe_at: Duration::ZERO,
@@ -158,7 +157,35 @@ impl Capture {
         }
     }
 
-    /// Takes over the catalog's description, and registers its schemas.
+    /// Returns the reason why a new column may be an excluded one under another name: that one is
+    /// gone, or the new one has taken its place.
+    pub fn renamed_column(
+        &self,
+        context: &SourceContext,
+        scope: &Scope,
+        table: &Table,
+    ) -> Option<String> {
+        let excluded = &self.position.excluded;
+        excluded.iter().find_map(|(old, place)| {
+            let now = table.left_out.get(old);
+            if now == Some(place) || !scope.excludes(&self.name, old) {
+                return None;
+            }
+            let registered = context.schemas.latest(&value_subject(&self.topic));
+            let registered = registered.as_ref().map(|schema| schema.text.as_str());
+            let schemas = Schemas::new(table, self.format, "", registered);
+            let names = table.columns.iter().map(|column| &column.name);
+            let (_, new) = names.enumerate().find(|(at, name)| {
+                (now.is_none() || at == place) && schemas.is_new(name) && !excluded.contains_key(*name)
+            })?;
+            Some(format!(
+                "its column {new:?} may be the column {old:?} of `exclude_columns` under a new name: add it to that setting, and remove it again if it is another column"
+            ))
+        })
+    }
+
+    /// Takes over the catalog's description, and registers its schemas. Also returns the doubts
+    /// that the outcome does not settle.
     ///
     /// # Errors
     /// `Invalid` if the registry refuses a schema. The capture is then unchanged.
@@ -167,9 +194,11 @@ impl Capture {
         context: &SourceContext,
         scope: &Scope,
         mut table: Table,
-    ) -> Result<Outcome, OperatorError> {
+    ) -> Result<(Outcome, Vec<String>), OperatorError> {
         self.estimated_rows = table.estimated_rows.take();
         let parts = std::mem::take(&mut table.parts);
+        let mut excluded = std::mem::take(&mut table.left_out);
+        excluded.retain(|name, _| scope.excludes(&self.name, name));
         let mut gaps = std::mem::take(&mut table.gaps);
         let revision = (table.storage, std::mem::take(&mut table.revision));
         gaps.extend(self.truncation(context).await);
@@ -177,28 +206,31 @@ impl Capture {
         let table_id = table.id;
         let is_stale = self.adopt::<D>(context, scope, table).await?;
         let position = &mut self.position;
+        position.excluded = excluded;
         let mut doubts = position.outline.update(&parts);
         let is_replaced = std::mem::replace(&mut position.table_id, table_id) != table_id;
-        if !is_new && (is_replaced || !doubts.is_empty()) {
+        let loses_changes = |it: &String| matches!(Doubt::of(it), Doubt::Partition | Doubt::Rows);
+        if !is_new && (is_replaced || doubts.iter().any(loses_changes)) {
             position.coverage = Coverage::Unknown;
         }
         let before = std::mem::replace(&mut position.revision, revision);
         if before.0 != revision.0 && before.1 != revision.1 {
-            doubts.push("it was rewritten for a column, as by ALTER COLUMN ... USING".to_owned());
+            doubts.push(REWRITTEN.to_owned());
         }
         gaps.extend(position.has_updates.then(|| format!(
             "table {} has no key, so its updates and deletes are further events in its topic, and readers that take each event for a row get wrong results: filter by the operation",
             self.name
         )));
-        position.accepted.retain(|gap| gaps.contains(gap));
+        (position.accepted).retain(|it| it == ARCHIVE || gaps.contains(it));
         position.gaps = gaps;
         position.hold.take_if(|hold| !matches!(hold, Hold::Row(_)));
-        Ok(match (is_new, is_stale) {
-            (true, _) => Outcome::Doubts(Vec::new()),
-            (false, true) if is_replaced => Outcome::Replaced,
-            (false, true) => Outcome::Stale,
-            (false, false) => Outcome::Doubts(doubts),
-        })
+        doubts.retain(|it| !is_new && (!is_stale || Doubt::of(it) == Doubt::Partition));
+        let outcome = match (is_stale && !is_new, is_replaced) {
+            (true, true) => Outcome::Replaced,
+            (true, false) => Outcome::Stale,
+            (false, _) => Outcome::Kept,
+        };
+        Ok((outcome, doubts))
     }
 
     /// Returns the warning for a topic that has lost its first records. It lasts as long as the topic.
@@ -226,13 +258,18 @@ impl Capture {
 
     /// Takes over the log's description for the changes that follow.
     pub fn describe_log(&mut self, logged: Arc<Table>) {
+        let mut layout = Layout::new(logged.clone(), self.format, self.position.is_keyless);
         if let Some(catalog) = &self.catalog {
             let written = logged.columns.iter().filter(|column| !column.is_left_out);
             let names = written.map(|column| &column.name);
             let unknown = names.filter(|name| catalog.table.column(name).is_none());
             self.position.unregistered.extend(unknown.cloned());
+            // An unknown column can be an excluded one under the name that it had at that time.
+            if (self.position.excluded.keys()).any(|name| logged.column(name).is_none()) {
+                layout.keep_only(&catalog.table);
+            }
         }
-        self.logged = Some(Layout::new(logged, self.format, self.position.is_keyless));
+        self.logged = Some(layout);
     }
 
     /// Remembers the keys of the batch's records from `start` on, during the first snapshot.
@@ -258,6 +295,20 @@ impl Capture {
             Some(Hold::Row(_)) if self.catalog.is_some() => Some(self.probe_at),
             _ => self.is_copying().then_some(Duration::ZERO),
         }
+    }
+
+    /// Returns the position to store. Without [`Self::unchanged`], a sweep would delete the rows of
+    /// these keys, so another session must begin the snapshot again.
+    pub fn stored(&self, has_safe_defaults: bool) -> TablePosition {
+        let mut position = self.position.clone();
+        if self.unchanged.is_some() {
+            position.stage = Stage::Start;
+            position.copied = 0;
+        }
+        if !has_safe_defaults {
+            position.excluded.clear();
+        }
+        position
     }
 
     pub fn progress(&self) -> TableProgress {
@@ -327,6 +378,24 @@ impl Capture {
         }
         hash(&text)
     }
+}
+
+/// Adapts a position to the settings of a new session.
+fn resume(position: &mut TablePosition, wants_snapshot: bool, policy: ErrorPolicy) {
+    // In release 0.4, an accepted drop of a partition has left only this trace.
+    if position.stage == Stage::Done
+        && position.coverage == Coverage::Unknown
+        && position.outline.has_partitions()
+        && position.doubts.is_empty()
+        && !position.is_archive()
+    {
+        position.accepted.push(ARCHIVE.to_owned());
+    }
+    if position.is_partial && wants_snapshot {
+        position.restart();
+    }
+    let skips_rows = policy != ErrorPolicy::Fail;
+    (position.hold).take_if(|hold| skips_rows && matches!(hold, Hold::Row(_)));
 }
 
 async fn is_empty(context: &SourceContext, output: usize) -> Result<bool, OperatorError> {

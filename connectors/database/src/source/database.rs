@@ -57,7 +57,7 @@ pub trait Database: Sized + Send + Sync + 'static {
     /// Reads the next rows of a table in key order. They must include the effect of every change
     /// that was returned before, also by an earlier session. [`Event::Marker`] follows once the log
     /// has passed every transaction that the rows include. Only the last chunk has a marker.
-    /// A table without a key has one chunk, in any order.
+    /// A table without a key has one chunk, with a [`Chunk::cursor`] in place of rows.
     ///
     /// Returns `None` if that is not possible now, for example because the table is locked or no
     /// longer matches its description. The call is repeated later.
@@ -140,7 +140,7 @@ pub enum Event<P> {
     Reload(TableName),
     /// Like `Reload`, after a change of its columns that has kept all rows.
     Reshape(TableName),
-    /// Rows of a table may have changed without events, for this reason.
+    /// Rows of a table may have changed without events, for this reason. See [`doubt`](super::doubt).
     Doubt(TableName, String),
     /// The next change needs a new call of [`Database::tables`].
     CatalogChanged,
@@ -194,11 +194,21 @@ pub struct ChunkRequest<'a> {
 }
 
 /// Consecutive rows of a table.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Chunk {
     pub rows: Vec<Row>,
     /// Key of the last row in a form of the database's choice, or `None` at the end of the table.
     pub last_key: Option<serde_json::Value>,
+    /// All rows of a table without a key. They are read after the chunk's marker.
+    pub cursor: Option<Box<dyn Cursor>>,
+}
+
+/// A query of all rows of a table, on a connection of its own that ends when it is dropped. Each
+/// query should return unchanged rows in the same order, and later inserts after them.
+#[async_trait]
+pub trait Cursor: Send + Sync {
+    /// Returns the next row, or `None` at the end.
+    async fn next(&mut self) -> Result<Option<Row>, OperatorError>;
 }
 
 /// State of a database's log.

@@ -52,6 +52,12 @@ impl Layout {
         }
     }
 
+    /// Leaves out the columns that another description of the table lacks.
+    pub(super) fn keep_only(&mut self, other: &Table) {
+        let columns = &self.table.columns;
+        (self.written).retain(|at| other.column(&columns[*at].name).is_some());
+    }
+
     /// Replaces `out` by the key of a row.
     pub fn key<'a>(&self, row: &'a Row, out: &mut Vec<u8>) -> Result<(), BadValue<'a>> {
         out.clear();

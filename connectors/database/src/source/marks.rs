@@ -9,10 +9,15 @@ use millstream_connect::changes::UNAVAILABLE;
 use millstream_connect::{OperatorError, SourceContext};
 use millstream_task::{INITIAL_HEADER, MISSED_HEADER, REPEAT_HEADER};
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 /// Maximum number of left-out keys in the position of a table.
 const LEFT_OUT_MAX: usize = 500;
+
+/// Maximum size of [`Capture::unchanged`]. Further rows are written as repeats.
+const UNCHANGED_MAX: usize = 1_500_000;
+/// The mark of a row that is not written.
+pub(super) const UNCHANGED: Mark = Some("");
 
 /// The header that a row gets, or `None` if the row cannot be compared with its topic.
 pub(super) type Mark = Option<&'static str>;
@@ -70,22 +75,21 @@ impl Capture {
         // These rows keep their marks, because events would double nearly all of them.
         let mut reason =
             (found.has_moved && !is_complete).then_some("the topic has gained partitions");
-        let is_left_out = |key: &[u8]| {
-            position
-                .left_out
-                .contains(&hash(&String::from_utf8_lossy(key)))
-        };
         let rows = rows.iter().zip(&keys).zip(found.values);
         let marks = Vec::from_iter(rows.map(|((row, key), last)| {
             let is_equal = match last {
                 None if found.is_truncated && only_repeats => Ok(true),
                 None if found.is_truncated => Err("the topic has lost its first records"),
-                None if is_left_out(key) => Ok(false),
+                None if position.left_out.contains(&key_hash(key)) => Ok(false),
                 None if position.is_rekeyed && position.is_reshaped => {
                     reason = Some("the columns of the key have changed");
                     return new;
                 }
                 None => return new,
+                Some(last) if self.unchanged.is_some() => {
+                    let is_equal = equals(layout, self.format, row, &last);
+                    return mark_difference(&mut self.unchanged, key, is_equal);
+                }
                 Some(_) if is_complete => Ok(true),
                 Some(_) if context.is_transformed => Err("a function transforms them"),
                 Some(last) => equals(layout, self.format, row, &last)
@@ -123,9 +127,7 @@ impl Capture {
         if key.is_empty() || position.left_out.len() >= LEFT_OUT_MAX {
             position.uncompared = Some("it was held back during its first snapshot".to_owned());
         } else {
-            position
-                .left_out
-                .insert(hash(&String::from_utf8_lossy(key)));
+            position.left_out.insert(key_hash(key));
         }
     }
 
@@ -140,6 +142,26 @@ impl Capture {
 #[must_use]
 pub fn is_repeat(row: &[u8], record: &[u8]) -> bool {
     mismatches(Format::Row, row, record).is_some_and(|columns| columns.is_empty())
+}
+
+pub(super) fn key_hash(key: &[u8]) -> u64 {
+    hash(&String::from_utf8_lossy(key))
+}
+
+/// Returns the mark of a row in a snapshot that writes only differences.
+fn mark_difference(
+    unchanged: &mut Option<HashSet<u64>>,
+    key: &[u8],
+    is_equal: Option<bool>,
+) -> Mark {
+    match (is_equal, unchanged) {
+        (Some(true), Some(keys)) if keys.len() < UNCHANGED_MAX => {
+            keys.insert(key_hash(key));
+            UNCHANGED
+        }
+        (Some(false), _) => Some(MISSED_HEADER),
+        _ => Some(REPEAT_HEADER),
+    }
 }
 
 fn keys_of(layout: &Layout, rows: &[Row]) -> Vec<Vec<u8>> {

@@ -51,14 +51,24 @@ impl Outline {
         changes.extend(gone.map(|name| format!("{name} was dropped or detached")));
         changes
     }
+
+    pub fn has_partitions(&self) -> bool {
+        let mut names = self.0.values().filter_map(|seen| seen.2.as_ref());
+        names.any(|name| name.starts_with("partition "))
+    }
 }
+
+pub(super) const FNV_START: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// Returns 52 bits of FNV-1a, which every release computes alike and JavaScript can read.
 pub(super) fn hash(text: &str) -> u64 {
-    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    hash >> 12
+    extend_hash(FNV_START, text.as_bytes()) >> 12
+}
+
+pub(super) fn extend_hash(hash: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(hash, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    })
 }
 
 #[cfg(test)]

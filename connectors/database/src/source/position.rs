@@ -1,5 +1,6 @@
 //! The stored position of a database source. Its field names are stored: never rename.
 
+use super::doubt::{ARCHIVE, Doubt, MORE, RESTARTED, UNCOPIED};
 use super::outline::Outline;
 use super::{Database, Settings, TableName};
 use millstream_connect::{Error, Phase, SourceProgress, TableProgress};
@@ -21,6 +22,9 @@ pub(super) struct Position<P> {
     /// Timestamp of the last records, in milliseconds.
     pub time: i64,
     pub tables: BTreeMap<String, TablePosition>,
+    /// The errors of queries by the id of their topic. The task runtime reads this field.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub incomplete_topics: BTreeMap<String, String>,
 }
 
 impl<P: DeserializeOwned> Position<P> {
@@ -84,13 +88,17 @@ pub(super) struct TablePosition {
     pub outline: Outline,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
-    /// Changes since the last snapshot after which the topic may differ from the table.
+    /// The part of [`Table::left_out`](super::Table::left_out) that `exclude_columns` names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub excluded: BTreeMap<String, usize>,
+    /// Changes since the last snapshot after which the topic may differ from the table. Each waits
+    /// for its repair, or for a user.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub doubts: Vec<String>,
     /// See [`Table::gaps`](super::Table::gaps).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<String>,
-    /// The gaps that a user has accepted.
+    /// The gaps that a user has accepted, and [`ARCHIVE`] for the rows of dropped partitions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub accepted: Vec<String>,
 }
@@ -126,18 +134,31 @@ impl TablePosition {
         !(self.is_partial || self.is_keyless && self.stage == Stage::Done)
     }
 
-    /// Starts a new snapshot into a topic that may have records.
+    /// Returns whether the source ends a doubt by itself.
+    pub fn repairs(&self, doubt: &str) -> bool {
+        !(self.is_keyless || self.is_partial || Doubt::of(doubt) == Doubt::Partition)
+    }
+
+    /// Returns whether the topic keeps the rows of a dropped partition, so that no key is stale.
+    pub fn is_archive(&self) -> bool {
+        self.accepted.iter().any(|it| it == ARCHIVE)
+            || (self.doubts.iter()).any(|it| Doubt::of(it) == Doubt::Partition)
+    }
+
+    /// Starts a new snapshot into a topic that may have records. One of a table without a key
+    /// continues instead.
     pub fn restart(&mut self) {
         self.coverage = Coverage::Filling;
-        self.copied = 0;
-        self.stage = if self.is_keyless {
-            Stage::First
-        } else {
-            Stage::Start
-        };
+        if !self.is_keyless {
+            self.copied = 0;
+            self.stage = Stage::Start;
+        }
         self.has_swept = false;
         self.is_partial = false;
-        self.doubts.clear();
+        self.doubts.retain(|it| Doubt::of(it) == Doubt::Partition);
+        if self.doubts.is_empty() && self.is_archive() {
+            self.doubts.push(ARCHIVE.to_owned());
+        }
     }
 
     /// Adds a change to the table's warning.
@@ -145,7 +166,7 @@ impl TablePosition {
         self.coverage = Coverage::Unknown;
         let change = match self.doubts.len() {
             ..DOUBTS_MAX => change,
-            _ => "and more",
+            _ => MORE,
         };
         if !self.doubts.iter().any(|known| known == change) {
             self.doubts.push(change.to_owned());
@@ -192,18 +213,7 @@ impl TablePosition {
                 "table {table} is held back, so its topic gets no changes: {reason}. Once that is corrected, {then}"
             ),
         }));
-        if !self.doubts.is_empty() {
-            let remedy = if self.is_keyless {
-                "To copy a table without a key again, pause the connector, delete the topic and resume".to_owned()
-            } else {
-                format!("`millstream connector snapshot {connector} {table}` copies it again")
-            };
-            warnings.push(format!(
-                "the topic of table {table} may differ from it: {}. {remedy}; {} ends this warning without that",
-                self.doubts.join("; "),
-                accept()
-            ));
-        }
+        warnings.extend(self.difference(connector, table));
         warnings.extend(self.uncompared.iter().map(|reason| format!(
             "a snapshot of table {table} could not tell whether rows had changed ({reason}), so readers of events can have got them twice or never; {} ends this warning",
             accept()
@@ -211,6 +221,33 @@ impl TablePosition {
         let gaps = self.gaps.iter().filter(|gap| !self.accepted.contains(gap));
         warnings.extend(gaps.map(|gap| format!("{gap}; {} ends this warning", accept())));
         warnings
+    }
+
+    /// Returns the warning about the doubts that only a user can end.
+    pub fn difference(&self, connector: &str, table: &TableName) -> Option<String> {
+        let lasting = self.doubts.iter().filter(|it| !self.repairs(it));
+        let lasting = Vec::from_iter(lasting.map(String::as_str));
+        if lasting.is_empty() {
+            return None;
+        }
+        let remedy = if self.is_keyless {
+            "To copy a table without a key again, pause the connector, delete the topic and resume"
+                .to_owned()
+        } else {
+            format!(
+                "`millstream connector snapshot {connector} {table}` copies it again, and deletes the rows that it lacks"
+            )
+        };
+        Some(format!(
+            "the topic of table {table} may differ from it: {}. {remedy}; `millstream connector accept {connector} {table}` keeps the topic as it is",
+            lasting.join("; "),
+        ))
+    }
+
+    /// Returns whether rows of a table without a key could not be copied, so that queries fail.
+    pub fn is_incomplete(&self) -> bool {
+        let is_uncopied = |it: &String| it.starts_with(UNCOPIED) || it == RESTARTED;
+        self.is_keyless && self.doubts.iter().any(is_uncopied)
     }
 
     /// Notes that a snapshot has read all rows.
@@ -248,7 +285,8 @@ pub(super) enum Stage {
     /// keys. They must not count as part of it, so the log is first followed up to a marker.
     #[default]
     Start,
-    /// Rows are copied. All records carry `id`, if stale keys must be found afterwards.
+    /// Rows are copied. All records carry `id`, if stale keys must be found afterwards. Without a
+    /// key, `after` is the hash of the copied rows.
     Rows {
         after: Option<Value>,
         id: Option<String>,
@@ -282,7 +320,11 @@ pub(super) fn snapshot<D: Database>(
     let mut position = Position::<Value>::parse(&position)?;
     for name in find::<D>(settings, &position, tables)? {
         match position.tables.get_mut(&name) {
-            Some(table) if !table.is_keyless => table.restart(),
+            Some(table) if !table.is_keyless => {
+                table.doubts.clear();
+                table.accepted.retain(|it| it != ARCHIVE);
+                table.restart();
+            }
             Some(_) if !tables.is_empty() => {
                 let message = format!(
                     "table {name} has no key, so a snapshot would add its rows a second time: to copy it again, pause the connector, delete the table's topic and resume"
@@ -310,9 +352,12 @@ pub(super) fn accept<D: Database>(
         let Some(table) = position.tables.get_mut(&name) else {
             continue;
         };
-        table.doubts.clear();
+        let archive = table.is_archive().then(|| ARCHIVE.to_owned());
+        let scheduled = table.doubts.iter().filter(|it| table.repairs(it));
+        table.doubts = scheduled.cloned().collect();
         table.uncompared = None;
-        table.accepted.clone_from(&table.gaps);
+        table.accepted = table.gaps.iter().cloned().chain(archive).collect();
+        position.incomplete_topics.remove(&table.topic_id);
         if table.hold == Some(Hold::Missing) && !named.iter().any(|it| it.to_string() == name) {
             position.tables.remove(&name);
         }

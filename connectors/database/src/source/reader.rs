@@ -1,5 +1,6 @@
 //! The reader of a database source: follows the log, and watches the catalog.
 
+mod repairs;
 mod snapshot;
 mod tables;
 
@@ -120,6 +121,10 @@ struct Session<D: Database> {
     /// Time before which a batch waits for more changes.
     next_batch: Duration,
     next_check: Duration,
+    /// Start of the scheduled repairs that are running.
+    repairs_began: Option<Duration>,
+    /// Time before which scheduled repairs start only for a user's barrier.
+    next_repairs: Duration,
     status: Status,
     behind_ms: Option<u64>,
     barrier: Option<MarkedBarrier>,
@@ -129,6 +134,8 @@ struct Session<D: Database> {
 struct MarkedBarrier {
     barrier: Barrier,
     is_reached: bool,
+    /// Set while a user waits for the repairs that are scheduled before the mark.
+    is_urgent: bool,
 }
 
 impl<D: Database> Session<D> {
@@ -173,6 +180,8 @@ impl<D: Database> Session<D> {
             last_outputs: Vec::new(),
             next_batch: Duration::ZERO,
             next_check: Duration::ZERO,
+            repairs_began: None,
+            next_repairs: Duration::ZERO,
             status: Status::default(),
             behind_ms: None,
             barrier: None,
@@ -189,11 +198,18 @@ impl<D: Database> Session<D> {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let began = self.elapsed();
         if began >= self.next_check {
+            let is_reached = self.barrier.as_ref().is_some_and(|it| it.is_reached);
+            let precedes_pass = is_reached && self.next_check.is_zero();
             self.check_catalog().await?;
             self.status = self.database.status().await?;
             let pause = (self.elapsed() - began) * CHECK_PAUSES;
             self.next_check = self.elapsed() + pause.clamp(CHECK_INTERVAL, CHECK_INTERVAL_MAX);
+            if precedes_pass {
+                // The status and the position must have the doubts from before the barrier.
+                return Ok(self.take_batch());
+            }
         }
+        self.start_repairs();
         self.advance_barrier().await?;
         if self.advance_snapshots().await?.is_continue() {
             self.follow_log().await?;
@@ -213,6 +229,7 @@ impl<D: Database> Session<D> {
             self.barrier = Some(MarkedBarrier {
                 barrier,
                 is_reached: false,
+                is_urgent: self.context.handle.has_urgent_barrier(),
             });
         }
         Ok(())
@@ -290,7 +307,7 @@ impl<D: Database> Session<D> {
             Event::Reshape(table) => {
                 if let Some(index) = self.by_name.get(&table).copied() {
                     self.check_catalog().await?;
-                    self.reshape(index);
+                    self.reshape(index, "its columns have changed");
                 }
             }
             Event::Doubt(table, change) => {
@@ -420,13 +437,21 @@ impl<D: Database> Session<D> {
     /// Returns the batch with the position after it, and reports the progress.
     fn take_batch(&mut self) -> SourceBatch {
         self.context.handle.report(self.progress());
+        let has_safe_defaults = self.context.handle.has_safe_defaults();
         let tables = (self.captures.iter())
-            .map(|capture| (capture.name.to_string(), capture.position.clone()));
+            .map(|capture| (capture.name.to_string(), capture.stored(has_safe_defaults)));
+        let incomplete = (self.captures.iter())
+            .filter(|capture| has_safe_defaults && capture.position.is_incomplete())
+            .filter_map(|Capture { position, name, .. }| {
+                let error = position.difference(&self.context.connector, name)?;
+                Some((position.topic_id.clone(), error))
+            });
         let position = Position {
             log: &self.log,
             changes: self.changes,
             time: self.time,
             tables: tables.collect(),
+            incomplete_topics: incomplete.collect(),
         };
         let copied = self.captures.iter().filter(|it| it.position.lacks_rows());
         self.batch.snapshots = Vec::from_iter(copied.map(|capture| Snapshot {

@@ -57,6 +57,12 @@ impl<'a> Schemas<'a> {
         properties.any(|property| property.get("deprecated").is_some())
     }
 
+    /// Returns whether the registered schema lacks a column, or has it only as a dropped one.
+    pub(super) fn is_new(&self, column: &str) -> bool {
+        let property = self.registered.get(column);
+        property.is_none_or(|property| property.get("deprecated").is_some())
+    }
+
     /// Returns the names of the columns that the table has had, and lacks now.
     pub fn dropped(&self) -> Vec<&str> {
         let names = self.registered.keys().map(String::as_str);

@@ -2,6 +2,7 @@
 
 use super::Part;
 use millstream_schema::Comparison;
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// Qualified name of a table. In MySQL the schema is the database, and a tap's streams have none.
@@ -80,6 +81,9 @@ pub struct Table {
     pub parts: Vec<Part>,
     /// Lasting reasons why the topic can differ from the table, which no snapshot removes.
     pub gaps: Vec<String>,
+    /// The columns that [`Self::retain_columns`] has removed, each with the number of remaining
+    /// columns before it.
+    pub left_out: BTreeMap<String, usize>,
 }
 
 impl Table {
@@ -99,9 +103,13 @@ impl Table {
                 self.columns[*at].name, self.name
             ));
         }
+        let place = |at: usize| is_kept[..at].iter().filter(|is_kept| **is_kept).count();
         for at in &mut self.key {
-            *at = is_kept[..*at].iter().filter(|is_kept| **is_kept).count();
+            *at = place(*at);
         }
+        let removed = (0..self.columns.len()).filter(|at| !is_kept[*at]);
+        let removed = removed.map(|at| (self.columns[at].name.clone(), place(at)));
+        self.left_out = removed.collect();
         let mut is_kept = is_kept.iter();
         self.columns.retain(|_| is_kept.next() == Some(&true));
         Ok(())

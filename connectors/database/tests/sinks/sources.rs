@@ -174,6 +174,44 @@ async fn renamed_excluded_column_holds_its_table_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn column_that_is_excluded_in_all_tables_does_not_escape_by_a_rename() {
+    let changes = [
+        ("renamed", "RENAME COLUMN v TO w"),
+        (
+            "swapped",
+            "RENAME COLUMN v TO w; ALTER TABLE swapped ADD v int",
+        ),
+        ("dropped", "DROP COLUMN v"),
+    ];
+    let create = |table| format!("CREATE TABLE {table} (id int PRIMARY KEY, v int);");
+    let mut shop = Shop::new(&changes.map(|(table, _)| create(table)).concat());
+    let tables = "renamed,swapped,dropped";
+    shop.capture(json!({"tables": tables, "exclude_columns": "*.v"}))
+        .await;
+    // The position with the excluded columns is committed with these records.
+    shop.0.sql("INSERT INTO dropped VALUES (0, 7)");
+    shop.until_value(r#"{"id":0}"#, || shop.latest("dropped"))
+        .await;
+    let statements = changes.map(|(table, change)| format!("ALTER TABLE {table} {change};"));
+    shop.offline(&format!(
+        "{} INSERT INTO renamed VALUES (1, 7); INSERT INTO swapped VALUES (1, 7, 7);
+        INSERT INTO dropped VALUES (1)",
+        statements.concat()
+    ))
+    .await;
+    shop.until_warning("renamed is held back").await;
+    shop.until_warning("swapped is held back").await;
+    shop.until_value(r#"{"id":0}{"id":1}"#, || shop.latest("dropped"))
+        .await;
+    shop.capture(json!({"tables": tables, "exclude_columns": "*.v,*.w"}))
+        .await;
+    for table in ["renamed", "swapped"] {
+        shop.until_value(r#"{"id":1}"#, || shop.latest(table)).await;
+        assert!(!shop.log(table).contains('7'), "{}", shop.log(table));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn column_that_is_excluded_later_gets_a_warning_in_the_sink() {
     let shop = Shop::new(&format!(
         "{TABLE}; CREATE TABLE history (id int PRIMARY KEY, v int DEFAULT 0)"

@@ -1,5 +1,6 @@
 //! Describes tables from `information_schema`.
 
+use super::cascade::{self, Cause};
 use super::client::{Client, Texts, literal, qualified};
 use super::shape::{Declaration, Shape};
 use crate::connection::error_code;
@@ -18,6 +19,10 @@ pub(super) struct Described {
     pub shapes: Vec<Shape>,
     /// The character set of each column, or the empty text.
     pub charsets: Vec<String>,
+    /// The changes of tables after which foreign keys change this one.
+    pub causes: Vec<Cause>,
+    /// Set if a transaction keeps seeing the rows that the table had at its start.
+    pub has_snapshots: bool,
     table_type: String,
     /// Reason why the columns that are left out do not fit the table.
     misfit: Option<String>,
@@ -49,9 +54,7 @@ impl Described {
         };
         let definition = definition(client, name).await?;
         let table = &mut described.table;
-        table
-            .gaps
-            .extend(unlogged_actions(name, definition.as_deref()));
+        described.causes = cascade::describe(client, table, definition.clone()).await?;
         table.is_limited = definition.is_none();
         if table.is_limited {
             // A grant adds a column with values, and no DDL announces that.
@@ -116,7 +119,7 @@ impl Described {
         let key = client
             .rows(&action, &query("COLUMN_NAME", "STATISTICS", key))
             .await?;
-        let facts = query("TABLE_TYPE, TABLE_ROWS", "TABLES", "");
+        let facts = query("TABLE_TYPE, TABLE_ROWS, ENGINE", "TABLES", "");
         let facts = client.row(&action, &facts).await?;
         if columns.is_empty() || facts.get(0).is_empty() {
             return Ok(None);
@@ -132,6 +135,8 @@ impl Described {
             },
             shapes: Vec::new(),
             charsets: Vec::new(),
+            causes: Vec::new(),
+            has_snapshots: facts.get(2) == "InnoDB",
             table_type: facts.get(0).to_owned(),
             misfit: None,
         };
@@ -177,7 +182,7 @@ pub(super) async fn selected(
 
 /// Returns the `CREATE TABLE` of a table, or `None` if the account has privileges only on columns.
 /// MariaDB's catalog hides constraints from an account that can only read.
-async fn definition(
+pub(super) async fn definition(
     client: &mut Client,
     table: &TableName,
 ) -> Result<Option<String>, OperatorError> {
@@ -194,24 +199,6 @@ async fn definition(
 
 fn is_missing(error: &mysql_async::Error) -> bool {
     matches!(error_code(error), Some(NO_SUCH_TABLE | NO_SUCH_DATABASE))
-}
-
-/// Describes the foreign keys of a table whose actions change its rows without the binlog.
-fn unlogged_actions(table: &TableName, definition: Option<&str>) -> Option<String> {
-    const REMEDY: &str = "the server does not log the changes that this causes, so the topic misses them: make them in the application or in a trigger, or run `millstream connector snapshot` afterwards";
-    let Some(definition) = definition else {
-        return Some(format!(
-            "an account with privileges only on columns cannot see whether table {table} has a foreign key with CASCADE or SET NULL; if it has, {REMEDY}"
-        ));
-    };
-    let action = |line: &str| {
-        let (constraint, reference) = line.split_once(" FOREIGN KEY ")?;
-        let actions = reference.rsplit(')').next()?.trim_matches([' ', ',']);
-        (actions.contains("CASCADE") || actions.contains("SET NULL"))
-            .then(|| format!("{} with {actions}", constraint.trim()))
-    };
-    let actions = Vec::from_iter(definition.lines().filter_map(action)).join(", and ");
-    (!actions.is_empty()).then(|| format!("table {table} has {actions}; {REMEDY}"))
 }
 
 /// Lists the tables of the URL's database, also those that cannot be captured.

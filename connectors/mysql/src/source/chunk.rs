@@ -4,14 +4,89 @@
 use super::catalog::Described;
 use super::cells::{Cells, ZeroDates};
 use super::charset::utf8;
-use super::client::{literal, qualified};
+use super::client::{Client, literal, qualified};
 use super::shape::Shape;
 use super::temporal::{Date, DateTime, Time};
-use crate::connection::quote;
-use millstream_connector_database::source::{Chunk, ChunkRequest, Row};
-use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Error, Value};
+use crate::connection::{Server, quote};
+use async_trait::async_trait;
+use millstream_connect::OperatorError;
+use millstream_connector_database::source::{Chunk, ChunkRequest, Cursor, Row};
+use mysql_async::prelude::{Query, Queryable, WithParams};
+use mysql_async::{BinaryProtocol, Conn, Error, QueryResult, Value};
 use std::net::Ipv6Addr;
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+/// The query of a table without a key. It starts as late as possible, because the driver reads all
+/// remaining rows of a connection that is dropped.
+pub(super) struct Scan {
+    server: Server,
+    /// The connection with its transaction, until the query starts.
+    conn: Option<Conn>,
+    result: Option<QueryResult<'static, 'static, BinaryProtocol>>,
+    described: Described,
+    zero_dates: Arc<Mutex<ZeroDates>>,
+}
+
+impl Scan {
+    /// Takes over a connection inside its transaction, and locks the table against DDL.
+    pub async fn open(
+        mut client: Client,
+        described: Described,
+        zero_dates: Arc<Mutex<ZeroDates>>,
+    ) -> Result<Chunk, Error> {
+        let lock = format!("SELECT 1 FROM {} LIMIT 0", qualified(&described.table.name));
+        client.try_rows(&lock).await?;
+        let mut scan = Self {
+            server: client.server,
+            conn: Some(client.conn),
+            result: None,
+            described,
+            zero_dates,
+        };
+        if !scan.described.has_snapshots {
+            scan.start().await?;
+        }
+        Ok(Chunk {
+            cursor: Some(Box::new(scan)),
+            ..Chunk::default()
+        })
+    }
+
+    async fn start(&mut self) -> Result<(), Error> {
+        if let Some(conn) = self.conn.take() {
+            let table = &self.described.table;
+            let columns = Vec::from_iter(table.columns.iter().map(|it| quote(&it.name))).join(", ");
+            // Without an index, the rows come in the order of their inserts.
+            let sql = format!(
+                "SELECT {columns} FROM {} USE INDEX ()",
+                qualified(&table.name)
+            );
+            self.result = Some(sql.with(()).run(conn).await?);
+        }
+        Ok(())
+    }
+
+    async fn next_values(&mut self) -> Result<Option<mysql_async::Row>, Error> {
+        self.start().await?;
+        match &mut self.result {
+            Some(result) => result.next().await,
+            None => Ok(None),
+        }
+    }
+}
+
+#[async_trait]
+impl Cursor for Scan {
+    async fn next(&mut self) -> Result<Option<Row>, OperatorError> {
+        let values = self.next_values().await.map_err(|error| {
+            let action = format!("read table {}", self.described.table.name);
+            self.server.error(&action, &error)
+        })?;
+        let mut zero_dates = self.zero_dates.lock().await;
+        Ok(values.map(|values| convert(&values.unwrap(), &self.described, &mut zero_dates)))
+    }
+}
 
 pub(super) async fn read(
     conn: &mut Conn,
@@ -69,14 +144,6 @@ fn query(described: &Described, request: ChunkRequest<'_>) -> String {
         .rfold("FALSE".to_owned(), |rest, (name, value)| {
             format!("({name} > {value} OR {name} = {value} AND {rest})")
         });
-    if key.is_empty() {
-        let name = qualified(&table.name);
-        return format!(
-            "SELECT {} FROM {name} LIMIT {}",
-            columns.join(", "),
-            request.rows_max
-        );
-    }
     format!(
         "SELECT {} FROM {} FORCE INDEX (PRIMARY) WHERE {} ORDER BY {} LIMIT {}",
         columns.join(", "),

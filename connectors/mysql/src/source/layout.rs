@@ -63,6 +63,7 @@ impl Layout {
             // The binlog also has the columns that the account may not read.
             let limited = known.first().filter(|it| it.table.is_limited);
             column.is_left_out = scope.excludes(&table.name, &column.name)
+                || !scope.contains(&table.name)
                 || limited.is_some_and(|it| it.table.column(&column.name).is_none());
             if declared.is_some() || !mapped.name.starts_with(HIDDEN_PREFIX) {
                 table.columns.push(column);

@@ -4,8 +4,8 @@ use super::statement::Name;
 use millstream_connector_database::source::{Scope, TableName};
 use std::collections::HashMap;
 
-/// The selected tables. Other modules refer to them by index. Wildcards add tables, and none is
-/// removed.
+/// The selected tables, and those whose changes cascade into them. Other modules refer to them by
+/// index. Wildcards add tables, and none is removed.
 pub(super) struct Selection {
     pub tables: Vec<TableName>,
     pub scope: Scope,

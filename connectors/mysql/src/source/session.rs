@@ -10,20 +10,22 @@ use super::position::{Place, Position, lost_changes};
 use super::reader::Malformed;
 use super::table_map::TableMap;
 use super::transactions::{Item, MapBytes, Rows};
-use super::{chunk, prerequisites, visibility};
+use super::{cascade, chunk, prerequisites, visibility};
 use crate::address::Address;
 use crate::connection::error_code;
 use async_trait::async_trait;
 use millstream_connect::OperatorError;
+use millstream_connector_database::source::doubt::{CASCADE, DROPPED_PARTITION};
 use millstream_connector_database::source::{
-    Chunk, ChunkRequest, Context, Database, Event, Refused, Settings, Status, Table, TableName,
-    json,
+    Change, Chunk, ChunkRequest, Context, Database, Event, Refused, Settings, Status, Table,
+    TableName, json,
 };
 use millstream_runtime::Clock;
 use millstream_types::ErrorKind;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Mutex;
 
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -54,6 +56,10 @@ pub(super) struct Session {
     /// The place in the binlog whose state the last chunk has, if the server tells it.
     chunk_place: Option<Place>,
     zero_dates: ZeroDates,
+    /// The zero dates in the snapshots of tables without a key.
+    scanned_dates: Arc<Mutex<ZeroDates>>,
+    /// The tables that the last change can have cascaded into, until their doubts are returned.
+    cascades: Vec<usize>,
 }
 
 #[derive(Default)]
@@ -67,6 +73,8 @@ struct Known {
     uncached_until: Duration,
     /// The last table map, and its layout.
     layout: Option<(MapBytes, Arc<Layout>)>,
+    /// The tables that its changes cascade into, each with its [`cascade::Cause::column`].
+    children: Vec<(usize, Option<String>)>,
 }
 
 #[async_trait]
@@ -109,6 +117,8 @@ impl Database for Session {
             marker: None,
             end: None,
             zero_dates: ZeroDates::default(),
+            scanned_dates: Arc::default(),
+            cascades: Vec::new(),
         };
         Ok((session, position))
     }
@@ -145,14 +155,19 @@ impl Database for Session {
 
     async fn next(&mut self, wait: Duration) -> Result<Option<Event<Position>>, OperatorError> {
         for _ in 0..EVENTS_PER_CALL_MAX {
+            if let Some(child) = self.cascades.pop() {
+                let child = self.name(child).clone();
+                return Ok(Some(Event::Doubt(child, CASCADE.to_owned())));
+            }
             if let Some(changes) = &mut self.changes {
+                let table = changes.rows.table;
                 match changes.next(&mut self.zero_dates) {
-                    Ok(Some(change)) => return Ok(Some(Event::Change(change))),
-                    Ok(None) => self.changes = None,
-                    Err(reason) => {
-                        let table = changes.rows.table;
-                        return Err(self.undecodable(table, reason));
+                    Ok(Some(change)) => {
+                        self.note_cascades(table, &change);
+                        return Ok(Some(Event::Change(change)));
                     }
+                    Ok(None) => self.changes = None,
+                    Err(reason) => return Err(self.undecodable(table, reason)),
                 }
             }
             let read = &mut self.binlog.transactions;
@@ -196,13 +211,27 @@ impl Database for Session {
         let Some(described) = described.filter(|it| it.is_like(request.table)) else {
             return Ok(None);
         };
-        let Some(snapshot) = visibility::begin(&mut self.client, read).await? else {
+        let mut own = None;
+        if request.table.key.is_empty() {
+            own = Some(Client::connect(&self.client.server).await?);
+        }
+        let client = own.as_mut().unwrap_or(&mut self.client);
+        let Some(snapshot) = visibility::begin(client, read).await? else {
             return Ok(None);
         };
         self.chunk_place = snapshot.place;
         let Client { server, conn, .. } = &mut self.client;
-        let rows = chunk::read(conn, described, request, &mut self.zero_dates);
-        let result = match server.limited(CHUNK_TIMEOUT, rows).await {
+        let rows = match own {
+            Some(own) => {
+                let scan = chunk::Scan::open(own, described.clone(), self.scanned_dates.clone());
+                server.limited(CHUNK_TIMEOUT, scan).await
+            }
+            None => {
+                let rows = chunk::read(conn, described, request, &mut self.zero_dates);
+                server.limited(CHUNK_TIMEOUT, rows).await
+            }
+        };
+        let result = match rows {
             Ok(chunk) => Ok(Some(chunk)),
             Err(error) if error_code(&error).is_some_and(|code| DDL_ERRORS.contains(&code)) => {
                 Ok(None)
@@ -239,10 +268,12 @@ impl Database for Session {
     }
 
     async fn status(&mut self) -> Result<Status, OperatorError> {
+        let mut warnings = self.zero_dates.warnings();
+        warnings.extend(self.scanned_dates.lock().await.warnings());
         Ok(Status {
             retained_bytes: None,
             retains_too_much: false,
-            warnings: self.zero_dates.warnings(),
+            warnings,
         })
     }
 
@@ -273,16 +304,45 @@ impl Session {
         &mut self.tables[table]
     }
 
+    fn note_cascades(&mut self, table: usize, change: &Change) {
+        let children = self.tables[table].children.iter();
+        let reached = children.filter(|(_, column)| cascade::is_cause(change, column.as_deref()));
+        self.cascades.extend(reached.map(|(child, _)| *child));
+    }
+
+    /// Follows the changes that cascade into a table, also those of tables that are not captured.
+    fn follow_causes(&mut self, table: usize, causes: &[cascade::Cause]) {
+        for known in &mut self.tables {
+            known.children.retain(|(child, _)| *child != table);
+        }
+        for cause in causes {
+            let parent = self.binlog.transactions.selection.add(cause.table.clone());
+            let child = (table, cause.column.clone());
+            self.known(parent).children.push(child);
+        }
+    }
+
     async fn event(&mut self, item: Item) -> Result<Option<Event<Position>>, OperatorError> {
         if let Item::Altered(table) | Item::Reload(table) | Item::Reshape(table) = item {
             let until = self.clock.elapsed() + DDL_SETTLE_TIME;
-            self.known(table).uncached_until = until;
+            let children = self.known(table).children.iter().map(|(child, _)| *child);
+            for table in Vec::from_iter(children.chain([table])) {
+                self.known(table).uncached_until = until;
+            }
         }
         Ok(Some(match item {
             Item::Rows(rows) => return self.start(rows).await.map(|()| None),
             Item::Altered(_) => return Ok(None),
-            Item::Reload(table) => Event::Reload(self.name(table).clone()),
+            Item::Reload(table) => {
+                // Its unknown changes, as those of an XA transaction, can have cascaded.
+                let children = self.tables[table].children.iter();
+                self.cascades.extend(children.map(|(child, _)| *child));
+                Event::Reload(self.name(table).clone())
+            }
             Item::Reshape(table) => Event::Reshape(self.name(table).clone()),
+            Item::Detached(table) => {
+                Event::Doubt(self.name(table).clone(), DROPPED_PARTITION.to_owned())
+            }
             Item::Truncate { table, ordinal } => Event::Truncate {
                 table: self.name(table).clone(),
                 ordinal,
@@ -356,6 +416,9 @@ impl Session {
             Err(error) if error.kind == ErrorKind::Unauthorized => (None, Some(error.message)),
             Err(error) => return Err(error),
         };
+        if let Some(described) = &described {
+            self.follow_causes(table, &described.causes);
+        }
         let now = self.clock.elapsed();
         let known = self.known(table);
         known.described_at = now;

@@ -36,6 +36,8 @@ pub(super) enum Statement {
     Reshape(Name),
     /// May change or replace any row of these tables, without row events.
     Replace(Vec<Name>),
+    /// Removes the rows of a partition from the first table. An exchange also replaces rows of both.
+    Detach(Vec<Name>),
     DropDatabase(String),
     /// Changes rows, and is logged instead of them. The names include all direct targets.
     Write(Vec<Name>),
@@ -209,10 +211,13 @@ impl<'a> Parser<'a> {
         self.eat(&["NOWAIT"]);
         let mut keeps_rows = !drops_duplicates;
         let mut keeps_values = true;
+        let mut detaches = false;
         let mut columns = Columns::default();
         while self.tokens.peek().is_some() {
             let clause = self.clause();
             names.extend(other_table(&clause, self.database));
+            detaches |= matches!(&clause[..], [verb, noun, ..]
+                if verb.is(&["DROP", "EXCHANGE", "CONVERT"]) && noun.is(&["PARTITION"]));
             let effect = effect(&clause);
             let words = clause.into_iter().filter(|token| !token.is(CLAUSE_WORDS));
             let words = words.filter_map(|token| Some(token.into_identifier()?.to_lowercase()));
@@ -227,6 +232,7 @@ impl<'a> Parser<'a> {
         Some(match (keeps_rows, keeps_values) {
             (true, true) => Statement::Alter(names.pop()?, columns),
             (true, false) => Statement::Reshape(names.pop()?),
+            (false, _) if detaches => Statement::Detach(names),
             (false, _) => Statement::Replace(names),
         })
     }
@@ -343,7 +349,7 @@ fn other_table(clause: &[Token<'_>], database: &str) -> Option<Name> {
     read_name(&mut tokens, database)
 }
 
-fn read_name<'a>(
+pub(super) fn read_name<'a>(
     tokens: &mut std::iter::Peekable<impl Iterator<Item = Token<'a>>>,
     database: &str,
 ) -> Option<Name> {
@@ -385,6 +391,7 @@ mod tests {
             Statement::Alter(name, _) => ("alter", vec![name]),
             Statement::Reshape(name) => ("reshape", vec![name]),
             Statement::Replace(names) => ("replace", names),
+            Statement::Detach(names) => ("detach", names),
             Statement::Write(names) => ("write", names),
             other => return format!("{other:?}"),
         };
@@ -440,8 +447,8 @@ mod tests {
             ("MODIFY c varchar(3)", "reshape d.t"),
             ("RENAME COLUMN a TO t5", "reshape d.t"),
             ("TRUNCATE PARTITION p0", "replace d.t"),
-            ("DROP PARTITION p0", "replace d.t"),
-            ("EXCHANGE PARTITION p WITH TABLE e.t2", "replace d.t e.t2"),
+            ("DROP PARTITION p0, p1", "detach d.t"),
+            ("EXCHANGE PARTITION p WITH TABLE e.t2", "detach d.t e.t2"),
             ("RENAME TO t2", "replace d.t d.t2"),
         ] {
             let sql = format!("ALTER TABLE t {clauses}");

@@ -34,6 +34,8 @@ pub(super) enum Item {
     Reload(usize),
     /// Like `Reload`, if only its columns have changed.
     Reshape(usize),
+    /// A table has lost the rows of a partition.
+    Detached(usize),
     /// The definition of a table may have changed.
     Altered(usize),
     Commit(Position),
@@ -239,6 +241,13 @@ impl Transactions {
                 self.ready.extend(table.map(Item::Reshape));
             }
             Statement::Replace(names) => self.reload(self.selection.among(&names)),
+            Statement::Detach(names) => {
+                let table = names.first().and_then(|name| self.selection.find(name));
+                self.ready.extend(table.map(Item::Detached));
+                if names.len() > 1 {
+                    self.reload(self.selection.among(&names));
+                }
+            }
             Statement::DropDatabase(name) => self.reload(self.selection.in_database(&name)),
             Statement::Write(names) => self.write(&names)?,
             Statement::Other => {}

@@ -3,9 +3,49 @@
 use super::catalog::Relation;
 use super::sql::Sql;
 use crate::connection::{literal, quote};
+use async_trait::async_trait;
 use futures::TryStreamExt;
-use millstream_connector_database::source::{Chunk, ChunkRequest, Column, Row, Table, Value};
-use tokio_postgres::SimpleQueryMessage;
+use millstream_connect::OperatorError;
+use millstream_connector_database::source::{
+    Chunk, ChunkRequest, Column, Cursor, Row, Table, Value,
+};
+use std::pin::Pin;
+use tokio_postgres::{CopyOutStream, SimpleQueryMessage};
+
+/// The running COPY of a table without a key, with its connection.
+pub(super) struct Scan {
+    pub sql: Sql,
+    pub lines: Pin<Box<CopyOutStream>>,
+    pub columns: usize,
+    pub action: String,
+}
+
+#[async_trait]
+impl Cursor for Scan {
+    async fn next(&mut self) -> Result<Option<Row>, OperatorError> {
+        let line = self.lines.try_next().await;
+        let line = line.map_err(|error| self.sql.server.error(&self.action, &error))?;
+        Ok(line.map(|line| parse(&line, self.columns)))
+    }
+}
+
+/// Starts to read all rows in the order of the table's pages, inside a transaction.
+pub(super) async fn scan(
+    sql: &Sql,
+    relation: &Relation,
+) -> Result<Pin<Box<CopyOutStream>>, tokio_postgres::Error> {
+    const SETTINGS: &str = "SET LOCAL statement_timeout = 0; \
+        SET LOCAL idle_in_transaction_session_timeout = 0; SET LOCAL synchronize_seqscans = off; \
+        SET LOCAL max_parallel_workers_per_gather = 0; SET LOCAL enable_indexscan = off";
+    sql.connection.batch_execute(SETTINGS).await?;
+    let statement = format!(
+        "COPY (SELECT {} FROM {} WHERE ({})) TO STDOUT",
+        names(relation.table.columns.iter()),
+        relation.source(),
+        relation.filter.as_deref().unwrap_or("true"),
+    );
+    Ok(Box::pin(sql.connection.copy_out(&statement).await?))
+}
 
 /// Reads the next rows in key order.
 pub(super) async fn chunk(
@@ -22,13 +62,8 @@ pub(super) async fn chunk(
             let texts = after.iter().filter_map(serde_json::Value::as_str);
             format!("({key}) > ({})", literals(texts))
         });
-    let order = if table.key.is_empty() {
-        String::new()
-    } else {
-        format!("ORDER BY {key}")
-    };
     let query = format!(
-        "SELECT {} FROM {} WHERE ({}) AND {} {order} LIMIT {}",
+        "SELECT {} FROM {} WHERE ({}) AND {} ORDER BY {key} LIMIT {}",
         names(table.columns.iter()),
         relation.source(),
         relation.filter.as_deref().unwrap_or("true"),
@@ -41,7 +76,11 @@ pub(super) async fn chunk(
         .last()
         .filter(|_| has_more)
         .map(|row| key_texts(table, row).into());
-    Ok(Chunk { rows, last_key })
+    Ok(Chunk {
+        rows,
+        last_key,
+        cursor: None,
+    })
 }
 
 /// Returns a row of `table` with the present values in place of its unchanged ones, or `None` if its
@@ -101,7 +140,7 @@ async fn rows(
     while let Some(line) = lines.try_next().await? {
         is_cut = bytes >= bytes_max;
         if !is_cut {
-            let row = parse(line.strip_suffix(b"\n").unwrap_or(&line), columns);
+            let row = parse(&line, columns);
             bytes += row.bytes();
             rows.push(row);
         }
@@ -110,6 +149,7 @@ async fn rows(
 }
 
 fn parse(line: &[u8], columns: usize) -> Row {
+    let line = line.strip_suffix(b"\n").unwrap_or(line);
     let mut row = Row::with_capacity(columns, line.len());
     for field in line.split(|byte| *byte == b'\t') {
         if field == b"\\N" {

@@ -29,7 +29,10 @@ pub(super) struct Sql {
 
 impl Sql {
     pub async fn connect(settings: &Settings, runtime: &Runtime) -> Result<Self, OperatorError> {
-        let server = Server::new(settings.address()?, runtime.clone());
+        Self::connect_to(Server::new(settings.address()?, runtime.clone())).await
+    }
+
+    pub async fn connect_to(server: Server) -> Result<Self, OperatorError> {
         let connection = server.connect().await?;
         if connection.version < 140_000 {
             let version = connection.version / 10_000;

@@ -13,6 +13,7 @@ use std::time::Duration;
 pub(crate) struct Context {
     pub runtime: Runtime,
     pub topics: Arc<dyn Topics>,
+    pub store: Arc<dyn crate::DeploymentStore>,
     pub cuts: Arc<Cuts>,
     pub config: Config,
     pub metrics: Metrics,

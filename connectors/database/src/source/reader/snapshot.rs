@@ -1,14 +1,15 @@
 //! The reader's snapshots: chunks beside the log, and tombstones for stale keys.
 
 mod check;
+mod keyless;
 
 use super::Session;
 use crate::source::capture::Capture;
 use crate::source::encoder::Target;
-use crate::source::marks::Mark;
+use crate::source::marks::{Mark, UNCHANGED, key_hash};
 use crate::source::position::{Hold, Stage};
 use crate::source::sweep::Sweep;
-use crate::source::{Chunk, ChunkRequest, Database, Row, Table};
+use crate::source::{Chunk, ChunkRequest, Database, Row, Table, Type};
 use millstream_connect::{OperatorError, SourceFailure};
 use millstream_record::Columns;
 use std::collections::HashSet;
@@ -27,10 +28,6 @@ const CHANGED_BYTES_MAX: usize = 8 << 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Pause before a row that holds its table back is read again.
 const PROBE_PAUSE: Duration = Duration::from_secs(2);
-/// Limits of a table without a key. Nothing identifies its rows, so it is copied in one chunk.
-const KEYLESS_BYTES_MAX: usize = 32 << 20;
-const KEYLESS_ROWS_MAX: usize = 250_000;
-const KEYLESS_ATTEMPTS_MAX: u32 = 20;
 /// Size from which a record is compared with the limit of its topic.
 const LARGE_RECORD_BYTES: usize = 64 << 10;
 
@@ -61,6 +58,8 @@ struct PendingChunk {
     changed_bytes: usize,
     /// Events of a table without a key that the chunk does not include.
     later: Columns,
+    /// The rows that were read from the chunk's cursor, once the log has reached its marker.
+    prefix: Option<keyless::Prefix>,
 }
 
 impl PendingChunk {
@@ -73,6 +72,7 @@ impl PendingChunk {
             changed: HashSet::new(),
             changed_bytes: 0,
             later: Columns::default(),
+            prefix: None,
         }
     }
 }
@@ -116,6 +116,8 @@ impl<D: Database> Session<D> {
     pub(super) fn restart_snapshot(&mut self, index: usize) {
         self.captures[index].position.restart();
         self.captures[index].written = None;
+        self.captures[index].unchanged = None;
+        (self.snapshots.sweep).take_if(|it| it.capture == index && it.truncate.is_none());
         self.snapshots.discard_chunk(index);
     }
 
@@ -128,11 +130,8 @@ impl<D: Database> Session<D> {
         // The catalog shows this as a change of each partition, which a snapshot settles cheaply.
         self.check_catalog().await?;
         let position = &self.captures[index].position;
-        let is_keyless = position.is_keyless;
-        if is_keyless || !position.doubts.is_empty() && position.can_copy() {
+        if position.is_keyless || position.is_archive() {
             self.invalidate(index, "it was truncated");
-        }
-        if is_keyless {
             self.changes = ordinal + 1;
             return Ok(());
         }
@@ -188,8 +187,13 @@ impl<D: Database> Session<D> {
         }
     }
 
-    /// Reads a chunk or continues a sweep, while the batch is empty. Returns `Break` during a sweep.
+    /// Reads a chunk or continues a sweep, while the batch is empty. Returns `Break` if the log must
+    /// wait.
     pub(super) async fn advance_snapshots(&mut self) -> Result<ControlFlow<()>, OperatorError> {
+        if let Some(pending) = self.snapshots.chunk.take_if(|it| it.prefix.is_some()) {
+            self.copy_piece(pending).await?;
+            return Ok(Break(()));
+        }
         if self.snapshots.sweep.is_none() && self.serve_check().await?.is_break() {
             return Ok(Break(()));
         }
@@ -214,8 +218,10 @@ impl<D: Database> Session<D> {
             return Ok(Continue(()));
         };
         let capture = &mut self.captures[pending.capture];
-        if let Some(keys) = pending.sweep.next(&self.context.handle).await? {
-            capture.position.has_swept |= pending.truncate.is_none() && !keys.is_empty();
+        if let Some(mut keys) = pending.sweep.next(&self.context.handle).await? {
+            if pending.truncate.is_none() {
+                note_stale_keys(capture, &mut keys);
+            }
             for key in keys {
                 self.encoder
                     .tombstone(&mut capture.records, &key, self.time);
@@ -224,7 +230,10 @@ impl<D: Database> Session<D> {
         }
         match (pending.truncate, &capture.position.stage) {
             (Some(ordinal), _) => self.changes = ordinal + 1,
-            (None, Stage::Sweep { .. }) => capture.position.finish_sweep(),
+            (None, Stage::Sweep { .. }) => {
+                capture.position.finish_sweep();
+                capture.unchanged = None;
+            }
             (None, _) => {}
         }
         self.snapshots.sweep = None;
@@ -243,10 +252,15 @@ impl<D: Database> Session<D> {
         let is_held = capture.position.hold.is_some();
         let fitting = self.snapshots.rows_max.unwrap_or(FIRST_CHUNK_ROWS);
         let (after, rows_max) = match &capture.position.stage {
-            _ if layout.is_keyless => (None, KEYLESS_ROWS_MAX),
+            _ if layout.is_keyless => (None, 1),
             _ if is_held => (capture.probe_after.as_ref(), fitting),
             Stage::First | Stage::Start | Stage::Done => (None, 1),
             Stage::Rows { after, .. } => (after.as_ref(), fitting),
+            Stage::Sweep { .. } if capture.position.is_archive() => {
+                self.captures[index].position.finish_sweep();
+                self.captures[index].unchanged = None;
+                return Ok(());
+            }
             Stage::Sweep { id } => {
                 self.snapshots.sweep = Some(PendingSweep {
                     capture: index,
@@ -260,11 +274,7 @@ impl<D: Database> Session<D> {
             table: &layout.table,
             after,
             rows_max,
-            bytes_max: if layout.is_keyless {
-                KEYLESS_BYTES_MAX
-            } else {
-                CHUNK_BYTES_MAX
-            },
+            bytes_max: CHUNK_BYTES_MAX,
         };
         let Some(chunk) = self.database.read_chunk(request).await? else {
             // Another table may not have to wait.
@@ -276,42 +286,22 @@ impl<D: Database> Session<D> {
         let fitting = (CHUNK_BYTES_MAX / 2 * chunk.rows.len()).checked_div(bytes);
         self.snapshots.rows_max = fitting.map(|rows| rows.clamp(1, CHUNK_ROWS_MAX));
         let table = layout.table.clone();
+        if layout.is_keyless {
+            self.await_marker(PendingChunk::new(index, table, chunk, Vec::new()));
+            return Ok(());
+        }
         if is_held {
             self.probe(index, chunk).await;
             return Ok(());
         }
-        if layout.is_keyless && self.gives_up(index, &chunk) {
-            return Ok(());
-        }
         let capture = &mut self.captures[index];
-        let is_written =
-            capture.position.is_keyless || matches!(capture.position.stage, Stage::Rows { .. });
-        let marks = if is_written {
+        let marks = if matches!(capture.position.stage, Stage::Rows { .. }) {
             capture.marks(&self.context, &chunk.rows).await?
         } else {
             Vec::new()
         };
         self.snapshots.chunk = Some(PendingChunk::new(index, table, chunk, marks));
         Ok(())
-    }
-
-    /// Ends the snapshot of a table without a key if one chunk cannot do it. Returns whether it has.
-    fn gives_up(&mut self, index: usize, chunk: &Chunk) -> bool {
-        let capture = &mut self.captures[index];
-        capture.attempts += 1;
-        let reason = if chunk.last_key.is_some() {
-            let mebibytes = KEYLESS_BYTES_MAX >> 20;
-            format!("it has more than {KEYLESS_ROWS_MAX} rows or {mebibytes} MiB")
-        } else if capture.attempts > KEYLESS_ATTEMPTS_MAX {
-            "it changes all the time".to_owned()
-        } else {
-            return false;
-        };
-        capture.position.stage = Stage::Done;
-        capture.position.doubt(&format!(
-            "its earlier rows are not copied, because it has no key and {reason}"
-        ));
-        true
     }
 
     /// Looks for rows without a record in a chunk of a table that is held back, and writes nothing.
@@ -323,7 +313,7 @@ impl<D: Database> Session<D> {
             return self.hold_row(index, reason);
         }
         let capture = &mut self.captures[index];
-        capture.probe_after = chunk.last_key.filter(|_| !capture.position.is_keyless);
+        capture.probe_after = chunk.last_key;
         if capture.probe_after.is_none() {
             (capture.position.hold).take_if(|hold| matches!(hold, Hold::Row(_)));
         }
@@ -369,13 +359,18 @@ impl<D: Database> Session<D> {
     /// Writes the pending chunk, whose marker the log has reached.
     pub(super) async fn write_chunk(&mut self) {
         self.mark_checked().await;
+        if let Some(pending) = &mut self.snapshots.chunk
+            && pending.chunk.as_ref().is_some_and(|it| it.cursor.is_some())
+        {
+            pending.prefix = Some(keyless::Prefix::new(&pending.table));
+            return;
+        }
         let Some(PendingChunk {
             capture: index,
             table,
             chunk: Some(chunk),
             changed,
             marks,
-            later,
             ..
         }) = self.snapshots.chunk.take()
         else {
@@ -386,16 +381,7 @@ impl<D: Database> Session<D> {
         if !catalog.is_some_and(|layout| Arc::ptr_eq(&layout.table, &table)) {
             return;
         }
-        let position = &self.captures[index].position;
-        let stage = if position.is_keyless {
-            Stage::Rows {
-                after: None,
-                id: None,
-            }
-        } else {
-            position.stage.clone()
-        };
-        let stage = match stage {
+        let stage = match self.captures[index].position.stage.clone() {
             Stage::Rows { id, after } => {
                 if self
                     .write_rows(index, &chunk, &marks, &changed)
@@ -405,11 +391,12 @@ impl<D: Database> Session<D> {
                     self.captures[index].probe_after = after;
                     return;
                 }
-                append(&mut self.captures[index].records, &later);
                 self.captures[index].position.copied += chunk.rows.len() as u64;
                 if chunk.last_key.is_none() {
                     self.captures[index].position.finish_rows();
                     self.captures[index].remove_copy().await;
+                    // The sweep must know of each partition that the chunks have lacked.
+                    self.next_check = Duration::ZERO;
                 }
                 match (chunk.last_key, id) {
                     (None, None) => Stage::Done,
@@ -484,6 +471,9 @@ impl<D: Database> Session<D> {
             target.snapshot = last.or(first.filter(|_| at == 0)).unwrap_or("true");
             let is_changed = |key: &[u8]| changed.contains(key);
             target.mark = marks.get(at).copied().flatten();
+            if target.mark == UNCHANGED {
+                continue;
+            }
             let encoded = (self.encoder).snapshot_row(&mut target, row, is_changed);
             failures.extend(encoded.err().map(|bad| layout.failure(&bad)));
         }
@@ -519,6 +509,27 @@ impl<D: Database> Session<D> {
             chunk.last_key.is_none().then_some(last),
         )
     }
+}
+
+/// Removes the keys of unchanged rows from those that the sweep of a snapshot has found.
+fn note_stale_keys(capture: &mut Capture, keys: &mut Vec<Box<[u8]>>) {
+    let mut may_collide = true;
+    if let Some(unchanged) = &capture.unchanged {
+        keys.retain(|key| !unchanged.contains(&key_hash(key)));
+        // The types are as before, and no target takes one integer for another.
+        let mut columns = capture.catalog.iter().flat_map(|it| it.table.key_columns());
+        may_collide = !columns.all(|it| {
+            matches!(
+                it.kind,
+                Type::Int16
+                    | Type::Int32
+                    | Type::Int64
+                    | Type::Decimal { scale: 0, .. }
+                    | Type::Uuid
+            )
+        });
+    }
+    capture.position.has_swept |= may_collide && !keys.is_empty();
 }
 
 fn append(records: &mut Columns, more: &Columns) {

@@ -90,7 +90,7 @@ impl<D: Database> Session<D> {
                 && position.stage == Stage::Done
                 && position.can_copy()
             {
-                self.reshape(index);
+                self.reshape(index, "its columns have changed");
             }
         }
         Ok(Some(index))
@@ -101,7 +101,12 @@ impl<D: Database> Session<D> {
         let capture = &self.captures[index];
         let position = &capture.position;
         // A missing table gets its last changes, unless only its catalog entry tells what to hide.
-        let is_held = |hold: &Hold| *hold != Hold::Missing || position.is_limited;
+        // Without a key, the snapshot that ends the hold of a row needs the changes after it.
+        let is_held = |hold: &Hold| match hold {
+            Hold::Missing => position.is_limited,
+            Hold::Definition(_) => true,
+            Hold::Row(_) => !position.is_keyless,
+        };
         if position.hold.as_ref().is_some_and(is_held) {
             return false;
         }
@@ -127,23 +132,14 @@ impl<D: Database> Session<D> {
         self.restart_snapshot(index);
     }
 
-    /// Like [`Self::invalidate`], after a change of columns, which loses no change of a row.
-    pub(super) fn reshape(&mut self, index: usize) {
+    /// Like [`Self::invalidate`], after a change of columns or types, which loses no change of a row.
+    pub(super) fn reshape(&mut self, index: usize, reason: &str) {
         let was_complete = self.captures[index].position.coverage == Coverage::Complete;
-        self.invalidate(index, "its columns have changed");
+        self.invalidate(index, reason);
         let position = &mut self.captures[index].position;
         position.is_reshaped = true;
         if was_complete {
             position.coverage = Coverage::Complete;
-        }
-    }
-
-    /// Warns that a change may have altered rows, unless a snapshot has yet to read them.
-    pub(super) fn doubt(&mut self, index: usize, change: &str) {
-        let position = &mut self.captures[index].position;
-        match position.stage {
-            Stage::First | Stage::Start => self.restart_snapshot(index),
-            Stage::Rows { .. } | Stage::Sweep { .. } | Stage::Done => position.doubt(change),
         }
     }
 
@@ -169,6 +165,12 @@ impl<D: Database> Session<D> {
         ));
         let mut warnings = Vec::from_iter(lasting.chain(refusals));
         let differences = warnings.len();
+        let difference = (self.captures.iter())
+            .filter(|it| it.position.hold != Some(Hold::Missing))
+            .find_map(|it| it.position.difference(connector, &it.name));
+        let blocking_warning = warnings
+            .iter()
+            .position(|it| Some(it) == difference.as_ref());
         warnings.extend_from_slice(&self.status.warnings);
         SourceProgress {
             origin: Some(self.database.origin()),
@@ -183,6 +185,7 @@ impl<D: Database> Session<D> {
             retains_too_much: self.status.retains_too_much,
             warnings,
             differences,
+            blocking_warning,
         }
     }
 
@@ -216,6 +219,10 @@ impl<D: Database> Session<D> {
 
     async fn describe_table(&mut self, index: usize, table: Table) -> Result<(), OperatorError> {
         let capture = &self.captures[index];
+        if let Some(reason) = capture.renamed_column(&self.context, &self.scope, &table) {
+            self.hold(index, Hold::Definition(reason));
+            return Ok(());
+        }
         let topic_id = self.context.handle.topic_id(&capture.topic);
         // A deleted topic stays deleted while nothing needs it.
         let is_needed = topic_id.is_some() || capture.position.hold.is_some();
@@ -237,14 +244,12 @@ impl<D: Database> Session<D> {
             .await;
         let can_copy = capture.position.can_copy();
         match described {
-            Ok(Outcome::Stale) => self.reshape(index),
-            Ok(Outcome::Replaced) => self.invalidate(index, "its identity has changed"),
-            Ok(Outcome::Doubts(doubts)) => {
-                // `describe` has judged the coverage: a rewrite for a column loses no change.
-                let coverage = capture.position.coverage;
+            Ok((outcome, doubts)) => {
                 doubts.iter().for_each(|it| self.doubt(index, it));
-                if coverage == Coverage::Complete {
-                    self.captures[index].position.coverage = coverage;
+                match outcome {
+                    Outcome::Kept => {}
+                    Outcome::Stale => self.reshape(index, "its columns have changed"),
+                    Outcome::Replaced => self.invalidate(index, "its identity has changed"),
                 }
             }
             Err(error) if error.kind == ErrorKind::Invalid && can_copy => {

@@ -36,15 +36,11 @@ async fn statements_of_the_probe_fix_everything() {
         findings.iter().all(|it| it.severity == Severity::Warning),
         "{findings:?}"
     );
-    assert!(
-        findings
-            .iter()
-            .any(|it| it.message.contains("`up` with ON DELETE CASCADE")),
-        "{findings:?}"
-    );
     shop.host.resume(&key()).await.unwrap();
     shop.until_not_failed().await;
     shop.sql("INSERT INTO t VALUES (2, 1)");
+    shop.until_equal("t").await;
+    shop.sql("DELETE FROM parent");
     shop.until_equal("t").await;
 }
 

@@ -2,7 +2,6 @@
 
 use super::harness::Shop;
 use millstream_connect::Source;
-use millstream_connect::testing::key;
 use millstream_connector_mysql::mysql_source;
 use serde_json::json;
 
@@ -70,7 +69,7 @@ async fn tables_are_followed_by_name() {
         "DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY RANGE (id)
          (PARTITION low VALUES LESS THAN (10), PARTITION high VALUES LESS THAN MAXVALUE);
          INSERT INTO t VALUES (6, 'f'), (16, 'g')",
-        "ALTER TABLE t DROP PARTITION low",
+        "ALTER TABLE t TRUNCATE PARTITION low",
     ] {
         shop.sql(statements);
         shop.until_equal("t").await;
@@ -78,25 +77,20 @@ async fn tables_are_followed_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cascading_key_warns_until_it_is_accepted() {
+async fn cascades_of_a_key_that_comes_or_goes_unseen_are_repaired() {
     let mut shop = Shop::new("cascading").await;
     shop.capture_simple().await;
-    shop.sql(
+    for statements in [
         "CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (1), (2);
-         ALTER TABLE t ADD FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE",
-    );
-    let warning = ["cascading.t", "ON DELETE CASCADE"];
-    shop.until_warning(&warning).await;
-    shop.host.pause(&key()).await.unwrap();
-    shop.stop().await;
-    shop.start();
-    shop.until_warning(&warning).await;
-    let settings = serde_json::from_value(shop.settings(json!({}))).unwrap();
-    let accept = |position| Ok(mysql_source().accept(&settings, position, &[]).unwrap());
-    shop.host.edit_positions(&key(), accept).await.unwrap();
-    shop.host.resume(&key()).await.unwrap();
-    shop.sql("UPDATE t SET v = 'c'");
-    shop.until_equal("t").await;
+         ALTER TABLE t ADD CONSTRAINT up FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE;
+         DELETE FROM parent WHERE id = 1",
+        "DELETE FROM parent; ALTER TABLE t DROP FOREIGN KEY up",
+    ] {
+        shop.stop().await;
+        shop.sql(statements);
+        shop.start();
+        shop.until_equal("t").await;
+    }
     assert_eq!(shop.status().progress.unwrap().warnings, [""; 0]);
 }
 

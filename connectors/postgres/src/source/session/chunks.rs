@@ -3,7 +3,7 @@
 use super::Session;
 use crate::source::catalog::Relation;
 use crate::source::copy;
-use crate::source::sql::{QUERY_LIMIT, get};
+use crate::source::sql::{QUERY_LIMIT, Sql, get};
 use crate::source::visibility::Snapshot;
 use millstream_connect::OperatorError;
 use millstream_connector_database::source::{Chunk, ChunkRequest, Row, Table};
@@ -121,6 +121,9 @@ impl Session {
                 {
                     return Ok(None);
                 }
+                if table.key.is_empty() {
+                    return self.start_scan(relation, action).await.map(Some);
+                }
                 let read = copy::chunk(sql, relation, request);
                 match sql.server.limited(QUERY_LIMIT, action, read).await? {
                     Ok(chunk) => Ok(Some(chunk)),
@@ -136,6 +139,28 @@ impl Session {
             }
             _ => Ok(None),
         }
+    }
+
+    /// Gives the connection with its open transaction to a cursor, and continues on a new one.
+    async fn start_scan(
+        &mut self,
+        relation: &Relation,
+        action: &str,
+    ) -> Result<Chunk, OperatorError> {
+        let next = Sql::connect_to(self.sql.server.clone()).await?;
+        let sql = std::mem::replace(&mut self.sql, next);
+        let lines = copy::scan(&sql, relation);
+        let lines = sql.server.within(QUERY_LIMIT, action, lines).await?;
+        let scan = copy::Scan {
+            sql,
+            lines,
+            columns: relation.table.columns.len(),
+            action: action.to_owned(),
+        };
+        Ok(Chunk {
+            cursor: Some(Box::new(scan)),
+            ..Chunk::default()
+        })
     }
 
     pub(super) async fn wait_until_visible(&mut self, action: &str) -> Result<(), OperatorError> {

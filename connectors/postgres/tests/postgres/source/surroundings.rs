@@ -28,7 +28,7 @@ fn partition(number: u32) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn changed_partitions_and_types_warn_until_the_next_snapshot() {
+async fn changed_partitions_and_types_are_repaired_but_dropped_rows_stay() {
     let [p1, p2, p3, p4, p5, p6, p7] = [1, 2, 3, 4, 5, 6, 7].map(partition);
     let setup = format!(
         "CREATE TYPE mood AS ENUM ('sad', 'fine'); CREATE DOMAIN moods AS mood[];
@@ -58,16 +58,16 @@ async fn changed_partitions_and_types_warn_until_the_next_snapshot() {
         INSERT INTO t VALUES (60, NULL), (70, NULL); DROP TABLE p6; TRUNCATE p7"
     ));
     pipeline.resume().await;
-    for part in [
-        "type mood has a renamed value",
-        "partition second was truncated",
-        "partition p5 was attached with rows",
-        "partition p6 was dropped",
-        "partition p7 was truncated",
-        "partition p1 was dropped",
-    ] {
+    for part in ["partition p6 was dropped", "partition p1 was dropped"] {
         pipeline.until_warning(part).await;
     }
+    let is_repaired = || {
+        let rows = pipeline.latest("t");
+        rows.contains(&json!({"id": 30, "m": ["blue"]})) && rows.iter().any(|it| it["id"] == 50)
+    };
+    pipeline.running_until("the repair", is_repaired).await;
+    pipeline.until_streaming().await;
+    assert!(pipeline.latest("t").iter().any(|it| it["id"] == 10));
     pipeline.command(true).await;
     pipeline.until_equal("t").await;
     pipeline.until_no_warning().await;
@@ -103,7 +103,7 @@ async fn a_new_partition_that_queries_do_not_see_yet_causes_no_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn enum_values_that_are_added_used_and_renamed_in_a_pause_warn() {
+async fn enum_values_that_are_added_used_and_renamed_in_a_pause_are_repaired() {
     let setup = "CREATE TYPE mood AS ENUM ('sad'); CREATE TYPE size AS ENUM ('big');
         CREATE TYPE hue AS ENUM ('red'); CREATE TYPE pair AS (gone int, note text, h hue);
         ALTER TYPE pair DROP ATTRIBUTE gone; CREATE TYPE pairs AS RANGE (subtype = pair);
@@ -132,39 +132,46 @@ async fn enum_values_that_are_added_used_and_renamed_in_a_pause_warn() {
         .sql("INSERT INTO t VALUES (3, 'a b', '{big,a b}', pairs(NULL, (NULL, 'a b')), ranks('low', 'a b'))");
     alter("RENAME VALUE 'a b' TO 'c'");
     pipeline.resume().await;
-    for name in names {
-        let warning = format!("type {name} has a renamed value");
-        pipeline.until_warning(&warning).await;
-    }
-    pipeline.command(true).await;
     pipeline.until_equal("t").await;
     pipeline.until_no_warning().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn children_rewrites_and_replaced_keys_warn_until_they_are_accepted() {
+async fn rewrites_and_replaced_keys_are_repaired_and_children_warn_until_they_are_accepted() {
     let setup = "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1);
         CREATE TABLE child () INHERITS (t)";
     let mut pipeline = Pipeline::new("accepted", setup);
     pipeline.start(json!({})).await;
-    pipeline.sql(
-        "BEGIN; ALTER TABLE t ALTER v TYPE int USING v + 1;
-        ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id); COMMIT",
-    );
-    for part in [
-        "child inherits from public.t",
-        "USING",
-        "constraint t_pkey was dropped",
-    ] {
-        pipeline.until_warning(part).await;
-    }
+    pipeline.sql("ALTER TABLE t ALTER v TYPE int USING v + 1");
+    pipeline.until_equal("t").await;
+    pipeline.until_streaming().await;
+    pipeline.sql("BEGIN; ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id); COMMIT");
+    pipeline.until_records("t", 3).await;
+    pipeline.until_streaming().await;
+    pipeline.until_warning("child inherits from public.t").await;
     pipeline.command(false).await;
     pipeline.until_no_warning().await;
     pipeline.restart().await;
     pipeline.sql("VACUUM FULL t; CREATE TABLE grandchild () INHERITS (child)");
     pipeline.until_warning("grandchild inherits").await;
     assert_eq!(pipeline.progress().warnings.len(), 1);
-    assert_eq!(pipeline.records("t").len(), 1);
+    assert_eq!(pipeline.records("t").len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_warning_that_an_earlier_release_has_stored_is_repaired() {
+    let setup = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)";
+    let pipeline = Pipeline::new("inherited", setup);
+    pipeline.start(json!({})).await;
+    let edit = |mut position: serde_json::Value| {
+        position["tables"]["public.t"]["doubts"] = json!(["partition p was attached with rows"]);
+        position["tables"]["public.t"]["coverage"] = json!("unknown");
+        Ok(position)
+    };
+    let key = pipeline.key();
+    pipeline.host.edit_positions(&key, edit).await.unwrap();
+    pipeline.until_records("t", 2).await;
+    pipeline.until_no_warning().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

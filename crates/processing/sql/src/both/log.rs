@@ -152,16 +152,22 @@ impl Log {
     }
 
     /// Fixes the bounds of the topics of the plan that database sources write, so that the query
-    /// sees only whole transactions.
+    /// sees only whole transactions. Fails if a source could not copy a table without a key.
     pub(crate) async fn end_between_transactions(
         &self,
         views: &MaterializedViews,
     ) -> Result<(), Error> {
         let names = self.referenced.lock().clone();
         let topics = names.iter().filter_map(|name| self.topics.topic(name));
-        let partitions: Vec<_> = topics.flat_map(|topic| topic.topic_partitions()).collect();
+        let topics = Vec::from_iter(topics);
+        // The topic of such a table is `PREFIX.SCHEMA.TABLE`. Other queries save the question.
+        let may_be_keyless =
+            |topic: &TopicView| !topic.is_compacted() && topic.name.matches('.').count() >= 2;
+        let partitions = Vec::from_iter(topics.iter().flat_map(|topic| topic.topic_partitions()));
+        if partitions.len() < 2 && !topics.iter().any(may_be_keyless) {
+            return Ok(());
+        }
         let whole = match (views.node.get().cloned(), views.host.get().cloned()) {
-            _ if partitions.len() < 2 => return Ok(()),
             (Some(node), _) => {
                 self.run(async move { node.whole_bounds(partitions).await })
                     .await??

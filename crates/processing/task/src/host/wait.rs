@@ -77,8 +77,8 @@ impl Host {
     /// first.
     ///
     /// # Errors
-    /// `Conflict` if a step is paused, has failed or is deleted. `Timeout` names the step that is
-    /// not done, and its lag.
+    /// `Conflict` if a step is paused, has failed, is deleted, or has a difference that it cannot
+    /// repair. `Timeout` names the step that is not done, and its lag.
     pub async fn wait<'a>(&self, wait: &'a Wait) -> Result<Vec<&'a Step>, Error> {
         let mut steps = upstream(&wait.steps, &wait.keys, &wait.topics);
         steps.retain(|step| !(wait.is_lenient && step.reads.is_empty()));
@@ -302,7 +302,11 @@ impl<'a> Waiter<'a> {
             )));
         }
         let inputs = self.inputs(step, status);
-        Ok(self.left_of_inputs((step, status), &inputs, ends).await)
+        let left = self.left_of_inputs((step, status), &inputs, ends).await;
+        if left.is_none() && self.reader.is_none() && !self.is_in_run {
+            verdict::check_copies(step, status)?;
+        }
+        Ok(left)
     }
 
     async fn left_of_inputs(

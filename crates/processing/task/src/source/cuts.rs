@@ -228,15 +228,22 @@ impl crate::Host {
     /// hold only whole transactions of each source.
     ///
     /// # Errors
-    /// `Unavailable` if a commit does not end within five seconds.
+    /// `Unavailable` if a commit does not end within five seconds. `Conflict` if a topic lacks rows
+    /// that its source could not copy.
     pub async fn whole_bounds(
         &self,
         partitions: Vec<TopicPartition>,
     ) -> Result<Vec<(TopicPartition, Bounds)>, Error> {
         const WAIT_MAX: Duration = Duration::from_secs(5);
         let context = self.context();
-        let covered = context.cuts.covered(partitions).await;
-        if covered.is_empty() {
+        // Unlike `covered`, this reads the positions for a single partition too.
+        let sources = context.cuts.sources().await;
+        let mut covered = partitions;
+        covered.retain(|partition| sources.contains_key(&partition.topic));
+        if let Some(message) = context.cuts.positions.query_error(&covered).await {
+            return Err(Error::new(ErrorKind::Conflict, message));
+        }
+        if covered.len() < 2 {
             return Ok(Vec::new());
         }
         tokio::select! {

@@ -165,6 +165,18 @@ impl SourceHandle {
         (!self.has_passed(newest)).then_some(newest)
     }
 
+    /// Returns whether a user waits for a barrier that the reader has not passed.
+    #[must_use]
+    pub fn has_urgent_barrier(&self) -> bool {
+        !self.has_passed(self.job.board.barriers.newest_urgent())
+    }
+
+    /// Returns whether a position may have the fields of the feature level of safe defaults.
+    #[must_use]
+    pub fn has_safe_defaults(&self) -> bool {
+        self.job.context.store.feature_level() >= millstream_upgrade::LEVEL_OF_SAFE_DEFAULTS
+    }
+
     /// Waits for `duration`, or until a user waits for a barrier. The reader must have returned all
     /// input that it knows, because this passes the other barriers.
     pub async fn sleep_until_barrier(&self, duration: Duration) {
@@ -173,7 +185,7 @@ impl SourceHandle {
         loop {
             let requested = barriers.requested.notified();
             if let Some(barrier) = self.barrier()
-                && (!self.has_passed(barriers.newest_urgent()) || self.pass(barrier).await.is_err())
+                && (self.has_urgent_barrier() || self.pass(barrier).await.is_err())
             {
                 return;
             }

@@ -87,6 +87,18 @@ impl Positions {
         self.known().await.cuts()
     }
 
+    /// Returns the error that a position has for the queries of a topic, as of the last read. Its
+    /// field `incomplete_topics` has these errors by topic id.
+    pub async fn query_error(&self, partitions: &[TopicPartition]) -> Option<String> {
+        let cache = self.cache.lock().await;
+        let positions = cache.positions.values();
+        let mut errors = positions.filter_map(|position| position.get("incomplete_topics"));
+        errors.find_map(|errors| {
+            let error = (partitions.iter()).find_map(|it| errors.get(it.topic.to_string()));
+            Some(error?.as_str()?.to_owned())
+        })
+    }
+
     /// Returns the keys with this suffix and a value that are readable without a wait.
     pub async fn known_keys(&self, suffix: &str) -> Vec<String> {
         let cache = self.known().await;

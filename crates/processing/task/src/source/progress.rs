@@ -49,6 +49,9 @@ pub struct SourceProgress {
     /// Number of the first `warnings` that say that a topic may differ from its table.
     #[serde(default)]
     pub differences: usize,
+    /// Index of a warning about a difference that only a user can end. `wait` fails with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocking_warning: Option<usize>,
 }
 
 impl SourceProgress {

@@ -108,6 +108,7 @@ impl<D: Database> Session<D> {
                 rows: chunk.rows.iter().filter(is_ordered).cloned().collect(),
                 // Debezium's label of a snapshot's last row does not apply.
                 last_key: Some(serde_json::Value::Null),
+                cursor: None,
             };
             let is_current = Arc::ptr_eq(&layout.table, &pending.table);
             let table = pending.table;

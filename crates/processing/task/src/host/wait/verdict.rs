@@ -47,6 +47,16 @@ pub(super) fn current<'a>(
     }
 }
 
+/// Fails with `Conflict` if a source has a difference that it cannot repair.
+pub(super) fn check_copies(step: &Step, status: &DeploymentStatus) -> Result<(), Error> {
+    let progress = status.progress.as_ref();
+    let Some(warning) = progress.and_then(|it| it.warnings.get(it.blocking_warning?)) else {
+        return Ok(());
+    };
+    let message = step.describe(&format!("needs a decision: {warning}"));
+    Err(Error::new(ErrorKind::Conflict, message))
+}
+
 /// Describes the work that is left before these ends of the inputs, or returns `None` without any.
 pub(super) fn left(status: &DeploymentStatus, inputs: &[(&str, &[Offset])]) -> Option<String> {
     let has_started = match status.state {
