@@ -29,25 +29,25 @@ const DESCRIBE: &str = "
 const CHECKS: &str =
     "; SELECT 'check', check_clause FROM information_schema.check_constraints WHERE ";
 
+/// Returns the queries that describe a table.
+fn description(name: &TableName, flavor: Flavor) -> String {
+    let (schema, table) = (schema_of(name), MysqlSession::literal(&name.name));
+    let condition = format!("schema = {schema} AND table_name = {table}");
+    let parent = format!("constraint_schema = {schema} AND referenced_table_name = {table}");
+    let sql = DESCRIBE
+        .replace("$TABLE", &format!("table_{condition}"))
+        .replace("$PARENT", &parent);
+    if flavor == Flavor::MariaDb {
+        return format!("{sql}{CHECKS}constraint_{condition}");
+    }
+    sql
+}
+
 pub(super) async fn describe(
     session: &mut MysqlSession,
     name: &TableName,
 ) -> Result<Option<Table>, OperatorError> {
-    let schema = schema_of(name);
-    let condition = format!(
-        "schema = {schema} AND table_name = {}",
-        MysqlSession::literal(&name.name)
-    );
-    let parent = format!(
-        "constraint_schema = {schema} AND referenced_table_name = {}",
-        MysqlSession::literal(&name.name)
-    );
-    let mut sql = DESCRIBE
-        .replace("$TABLE", &format!("table_{condition}"))
-        .replace("$PARENT", &parent);
-    if session.flavor() == Flavor::MariaDb {
-        sql = format!("{sql}{CHECKS}constraint_{condition}");
-    }
+    let sql = description(name, session.flavor());
     let lines = session
         .run(&format!("read the definition of table {name}"), &sql)
         .await?;
