@@ -23,8 +23,8 @@ pub fn binary() -> PathBuf {
     let test = std::env::current_exe().expect("a running test has a path");
     let folder = test
         .ancestors()
-        .nth(2)
-        .expect("cargo puts tests two folders below the binaries");
+        .nth(5)
+        .expect("cargo puts tests in `build/PACKAGE/HASH/out` beside the binaries");
     let path = folder.join("millstream");
     assert!(
         path.exists(),
