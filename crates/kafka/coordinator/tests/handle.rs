@@ -35,6 +35,10 @@ struct Node {
 impl Node {
     /// Starts a node that leads every partition of the offsets topic, with these logs.
     async fn start(logs: Vec<MemoryLog>) -> Self {
+        Self::start_with(Config::default(), logs).await
+    }
+
+    async fn start_with(config: Config, logs: Vec<MemoryLog>) -> Self {
         let runtime = Runtime::simulated(1, Arc::new(SimDisk::new()));
         let controller = MemoryController::new(PARTITIONS, 10);
         controller
@@ -42,12 +46,7 @@ impl Node {
             .await
             .unwrap();
         let metrics = Metrics::new();
-        let handle = Service::start(
-            runtime.clone(),
-            Config::default(),
-            ports(&controller),
-            &metrics,
-        );
+        let handle = Service::start(runtime.clone(), config, ports(&controller), &metrics);
         let node = Self {
             handle,
             runtime,

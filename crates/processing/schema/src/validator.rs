@@ -290,8 +290,13 @@ mod tests {
         let links: String = (0..40).map(link).collect();
         let schema =
             format!(r##"{{"$ref":"#/$defs/d0","$defs":{{{links}"d40":{{"minimum":0}}}}}}"##);
-        let error = validator(SchemaType::Json, &schema)
-            .check(b"1")
+        let doubling = validator(SchemaType::Json, &schema);
+        assert!(doubling.check(b"1").is_ok());
+        assert!(doubling.check(b"-1").is_err());
+        let rules = (1..3_000).map(|it| serde_json::json!({"not": {"const": it}}));
+        let wide = serde_json::json!({"items": {"allOf": Vec::from_iter(rules)}});
+        let error = validator(SchemaType::Json, &wide.to_string())
+            .check(format!("[{}0]", "0,".repeat(2_000)).as_bytes())
             .expect_err("too costly");
         assert!(error.to_string().contains("simplify the schema"), "{error}");
     }

@@ -70,6 +70,14 @@ async fn changed_partitions_and_types_are_repaired_but_dropped_rows_stay() {
     assert!(pipeline.latest("t").iter().any(|it| it["id"] == 10));
     pipeline.command(true).await;
     pipeline.until_equal("t").await;
+    pipeline.until_streaming().await;
+    // In one repair with new rows, a renamed value looks like a missed update.
+    let warnings = pipeline.progress().warnings;
+    assert!(
+        matches!(&warnings[..], [one] if one.contains("could not tell")),
+        "{warnings:?}"
+    );
+    pipeline.command(false).await;
     pipeline.until_no_warning().await;
     pipeline.sql("TRUNCATE t; INSERT INTO t VALUES (31, NULL)");
     pipeline.until_equal("t").await;

@@ -1,6 +1,6 @@
 //! The groups in which deployments store their progress.
 
-use super::{Node, join, one_offset};
+use super::{Config, MemoryLog, Node, PARTITIONS, join, one_offset};
 use millstream_coordinator::group::{ByTopic, CommitRequest, JoinRequest, OffsetDeleteRequest};
 use millstream_types::Offset;
 use std::time::Duration;
@@ -9,7 +9,10 @@ const FUNCTION_GROUP: &str = "millstream-function-f";
 
 #[tokio::test(start_paused = true)]
 async fn the_offsets_of_a_deployment_never_expire() {
-    let node = Node::new().await;
+    let mut config = Config::default();
+    config.group.offsets_retention_ms = Some(7 * 86_400_000);
+    let logs = (0..PARTITIONS).map(|_| MemoryLog::new()).collect();
+    let node = Node::start_with(config, logs).await;
     node.commit(7).await.unwrap();
     node.handle
         .commit_as_admin(FUNCTION_GROUP, one_offset("t", 7))

@@ -579,7 +579,12 @@ async fn outputs_that_are_older_than_their_retention_get_one_notice() {
         .create(
             "out",
             1,
-            &[("retention.ms".to_owned(), "1000".to_owned())].into(),
+            &[
+                ("retention.ms", "1000"),
+                ("retention.from.arrival", "false"),
+            ]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
         )
         .await
         .unwrap();
