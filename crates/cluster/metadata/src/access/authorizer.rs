@@ -144,6 +144,7 @@ impl Authorizer {
         Permissions {
             authorizer: self.clone(),
             state: image.access().clone(),
+            credentials: image.scram_credentials().clone(),
             is_unlimited: self.is_unlimited(image, &caller.user),
             token: None,
             is_audited: self.is_available(image) || image.has_users(),

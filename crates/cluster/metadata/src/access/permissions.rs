@@ -4,7 +4,9 @@ use super::{
     ANONYMOUS, AccessState, Acl, AuditEvent, Authorizer, Operation, Outcome, PatternType,
     Permission, Resource, ResourceType, Role, WILDCARD,
 };
-use crate::dead_letter_topics::origin_of;
+use crate::Map;
+use crate::dead_letter_topics::{origin_of, possible_origins};
+use millstream_sasl::{Credential, Scram};
 use millstream_types::internal_topics::{AUDIT_TOPIC, is_reserved};
 use std::fmt;
 use std::net::IpAddr;
@@ -38,7 +40,7 @@ impl Denied {
         };
         if changes_audit_log(self.operation, resource) {
             "only the node changes the audit log"
-        } else if copied_topic(self.operation, resource).is_some() {
+        } else if !copied_topics(self.operation, resource).is_empty() {
             "ask an administrator for Read on it and on the topic whose dead letters it has"
         } else if self.user == ANONYMOUS {
             "log in, or ask an administrator for a role or an ACL that allows it"
@@ -53,6 +55,7 @@ impl Denied {
 pub struct Permissions {
     pub(super) authorizer: Authorizer,
     pub(super) state: AccessState,
+    pub(super) credentials: Map<(String, Scram), Arc<Credential>>,
     pub(super) caller: Caller,
     pub(super) role: Option<Role>,
     /// See [`Authorizer::is_unlimited`].
@@ -83,11 +86,33 @@ impl Permissions {
         if self.is_unlimited {
             return true;
         }
-        if let Some(origin) = copied_topic(operation, resource)
-            && !self.allows(operation, Resource::topic(origin))
-        {
+        if !self.allows_itself(operation, resource) {
             return false;
         }
+        let origins = copied_topics(operation, resource);
+        match origin_of(resource.name) {
+            Some(origin) if !origins.is_empty() => self.allows(operation, Resource::topic(origin)),
+            _ => origins
+                .iter()
+                .all(|origin| self.allows_copies(resource, origin)),
+        }
+    }
+
+    /// Returns whether a reader of a rule's topic `letters` may get the records of `origin` from it.
+    fn allows_copies(&self, letters: Resource<'_>, origin: &str) -> bool {
+        let applies = |acl: &Acl| acl.applies(&self.caller, Operation::Read);
+        let denies = |acl: &Acl| acl.permission == Permission::Deny && applies(acl);
+        let names = |acl: &Acl| acl.name != WILDCARD && applies(acl);
+        // The input in the name of a rule's topic is a guess: the name can be ambiguous, or a user's
+        // own choice. So an ACL for that name or its prefix yields only to a denial.
+        let is_granted = || {
+            self.acls_of(letters).any(names) && !self.acls_of(Resource::topic(origin)).any(denies)
+        };
+        self.allows_itself(Operation::Read, Resource::topic(origin)) || is_granted()
+    }
+
+    /// Decides by the ACLs of the resource and by the role.
+    fn allows_itself(&self, operation: Operation, resource: Resource<'_>) -> bool {
         // The node's own topics hold copies of records, which a wildcard or the default would
         // reveal despite a denial.
         let is_own = resource.kind == ResourceType::Topic && is_reserved(resource.name);
@@ -111,14 +136,32 @@ impl Permissions {
     }
 
     /// Read on a group commits its offsets, and wrong offsets make its owner skip records. So the
-    /// role `read-only` has it only for the groups whose names begin with its user's.
+    /// role `read-only` has it only for its user's own groups.
     fn role_allows(&self, role: Role, operation: Operation, resource: Resource<'_>) -> bool {
         let user = self.caller.user.as_str();
         let is_foreign_group = role == Role::ReadOnly
             && (operation, resource.kind) == (Operation::Read, ResourceType::Group)
-            && !resource.name.starts_with(user)
-            && !self.state.reads_any_group(user);
+            && !self.state.reads_any_group(user)
+            && !self.owns_group(resource.name);
         !is_foreign_group && role.allows(operation, resource)
+    }
+
+    /// Returns whether the caller has the longest user name with which a group's name begins.
+    fn owns_group(&self, group: &str) -> bool {
+        let Some(rest) = group.strip_prefix(self.caller.user.as_str()) else {
+            return false;
+        };
+        let mut key = (self.caller.user.clone(), Scram::Sha256);
+        !rest.chars().any(|letter| {
+            key.0.push(letter);
+            self.state.has_user(&key.0)
+                || self.authorizer.policy.super_users.contains(&key.0)
+                || self.authorizer.initial_users().contains(&key.0)
+                || Scram::ALL.into_iter().any(|mechanism| {
+                    key.1 = mechanism;
+                    self.credentials.contains_key(&key)
+                })
+        })
     }
 
     /// Returns whether an ACL for this name or one of its prefixes allows the operation. Roles and
@@ -241,10 +284,12 @@ impl fmt::Debug for Permissions {
     }
 }
 
-/// Returns the topic whose records an operation would read as dead letters of share groups.
-fn copied_topic(operation: Operation, resource: Resource<'_>) -> Option<&str> {
-    let reads_topic = operation == Operation::Read && resource.kind == ResourceType::Topic;
-    reads_topic.then(|| origin_of(resource.name))?
+/// Returns the topics whose records an operation could read as dead letters.
+fn copied_topics(operation: Operation, resource: Resource<'_>) -> Vec<&str> {
+    if operation == Operation::Read && resource.kind == ResourceType::Topic {
+        return possible_origins(resource.name);
+    }
+    Vec::new()
 }
 
 fn changes_audit_log(operation: Operation, resource: Resource<'_>) -> bool {

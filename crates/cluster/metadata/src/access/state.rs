@@ -147,6 +147,13 @@ impl AccessState {
         stored.map_or(users.is_empty(), |stored| **stored == *users)
     }
 
+    /// Returns whether a user has a role or an ACL, or is an initial user of a node.
+    pub(super) fn has_user(&self, user: &str) -> bool {
+        self.roles.contains_key(user)
+            || self.acls_by_user.contains_key(user)
+            || self.has_initial_user(user)
+    }
+
     pub(super) fn has_initial_user(&self, user: &str) -> bool {
         self.initial_users
             .values()

@@ -204,6 +204,95 @@ fn read_only_has_its_own_groups_unless_an_earlier_release_gave_it() {
 }
 
 #[test]
+fn a_group_belongs_to_the_user_with_the_longest_name() {
+    let image = &mut Image::default();
+    let level = crate::Record::Cluster {
+        cluster_id: millstream_types::ClusterId(uuid::Uuid::from_u128(1)),
+        feature_level: crate::features::LEVEL_SUPPORTED,
+    };
+    image.replay(&level).unwrap();
+    for user in ["an", "ann", "anna"] {
+        run(image, role(user, Role::ReadOnly));
+    }
+    let mut acl = writing(Permission::Allow, PatternType::Literal, "t");
+    acl.principal = "User:ann-acl".into();
+    run(image, CreateAcls(vec![acl]));
+    let password = Upsertion {
+        user: "ann-password".into(),
+        mechanism: 2,
+        iterations: 4096,
+        salt: vec![1],
+        salted_password: vec![2],
+    };
+    let passwords = AlterCredentials {
+        deletions: Vec::new(),
+        upsertions: vec![password],
+    };
+    run(image, passwords);
+    let initial = crate::Record::InitialUsers {
+        broker: millstream_types::BrokerId(1),
+        users: ["ann-initial".to_owned()].into(),
+    };
+    image.replay(&initial).unwrap();
+    let policy = Policy {
+        super_users: ["ann-super".to_owned()].into(),
+        ..Policy::default()
+    };
+    for (user, group, is_allowed) in [
+        ("ann", "ann", true),
+        ("ann", "announcements", true),
+        ("ann", "ann-ac", true),
+        ("ann", "anna", false),
+        ("ann", "anna-reports", false),
+        ("ann", "ann-acl.1", false),
+        ("ann", "ann-password.1", false),
+        ("ann", "ann-initial.1", false),
+        ("ann", "ann-super.1", false),
+        ("anna", "anna-reports", true),
+        ("an", "ann-reports", false),
+    ] {
+        let reads = of(&policy, image, user).allows(Read, Resource::group(group));
+        assert_eq!(reads, is_allowed, "{user} {group}");
+    }
+}
+
+#[test]
+fn dead_letters_of_rules_follow_a_denial_of_their_input() {
+    let reading = |permission, name: &str| Acl {
+        operation: Read,
+        ..writing(permission, PatternType::Literal, name)
+    };
+    let reads = |role_of_ann: Option<Role>, acls: Vec<Acl>, topic: &str| {
+        let image = &mut Image::default();
+        if let Some(given) = role_of_ann {
+            run(image, role("ann", given));
+        }
+        run(image, CreateAcls(acls));
+        of(&Policy::default(), image, "ann").allows(Read, Resource::topic(topic))
+    };
+    for (input, letters) in [
+        ("t", "rules.t.dead-letters"),
+        ("bus.a.t", "rules.bus.a.t.dead-letters"),
+        ("b.rules.t", "a.rules.b.rules.t.dead-letters"),
+        ("t", "rules.rules.t.dead-letters"),
+        ("rules.t", "rules.rules.t.dead-letters"),
+        ("t", "rules.rules.t.dead-letters.dead-letters"),
+        ("t", "rules.dlq.t.share-groups.dead-letters"),
+    ] {
+        let own = reading(Permission::Allow, letters);
+        let deny = |name| reading(Permission::Deny, name);
+        let read_only = Some(Role::ReadOnly);
+        assert!(reads(read_only, vec![deny("u")], letters), "{letters}");
+        assert!(!reads(read_only, vec![deny(input)], letters), "{letters}");
+        assert!(reads(None, vec![own.clone()], letters), "{letters}");
+        assert!(!reads(None, vec![own, deny(input)], letters), "{letters}");
+    }
+    let of_audit = format!("rules.{AUDIT_TOPIC}.dead-letters");
+    let every_topic = vec![reading(Permission::Allow, "*")];
+    assert!(!reads(None, every_topic, &of_audit));
+}
+
+#[test]
 fn a_denial_limits_a_role_but_no_super_user() {
     let image = &mut Image::default();
     run(image, role("ann", Role::Admin));
