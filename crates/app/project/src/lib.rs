@@ -32,6 +32,7 @@ pub use preview::{Preview, preview};
 pub use statements::ends_statement;
 pub use survey::graph;
 pub use test::{TestOptions, run_tests};
+pub use topics::topic_losses;
 
 use bytes::Bytes;
 use millstream_command::Error;

@@ -8,6 +8,10 @@ use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
+const TIERED: &str = "remote.storage.enable";
+/// Options that a tiered topic keeps if its declaration lacks them. An upgrade stores them in the
+/// topics that exist, and without them the bucket would keep all records for ever.
+const KEPT_IF_TIERED: [&str; 2] = ["retention.ms", "retention.bytes"];
 /// End of the options that the cluster sets while replicas move.
 const THROTTLES: &str = ".throttled.replicas";
 
@@ -57,7 +61,11 @@ impl Declared {
             return Ok(change);
         };
         self.compare_counts(stored, &mut change)?;
-        let own = own_options(stored);
+        let mut own = own_options(stored);
+        let is_tiered = value_in(&stored["options"], TIERED) == "true";
+        if is_tiered && configs.get(TIERED).is_some_and(|on| on == "true") {
+            own.retain(|name, _| !KEPT_IF_TIERED.contains(&name.as_str()));
+        }
         for name in BTreeSet::from_iter(own.keys().chain(configs.keys())) {
             let new = json!(configs.get(name));
             if stored["configs"][name] != new {
@@ -124,6 +132,21 @@ pub fn own_options(stored: &Value) -> Map<String, Value> {
     own
 }
 
+/// Returns the data that a stored topic loses with these options. A null resets an option to its
+/// value in `defaults`, which is the node's list of topic options, or else to Kafka's default.
+#[must_use]
+pub fn topic_losses(stored: &Value, configs: &Map<String, Value>, defaults: &Value) -> Vec<String> {
+    let lost = |(name, new): (&String, &Value)| {
+        let default = match value_in(defaults, name) {
+            "" => TopicConfig::definition(name).map_or("", |option| option.default),
+            value => value,
+        };
+        let after = new.as_str().unwrap_or(default).trim().to_ascii_lowercase();
+        loss(name, value_in(&stored["options"], name), &after)
+    };
+    configs.iter().filter_map(lost).collect()
+}
+
 /// Returns the request that makes the changes of an update.
 pub fn alteration(fields: &[FieldChange]) -> Value {
     let mut request = json!({});
@@ -168,7 +191,7 @@ fn loss(name: &str, before: &str, after: &str) -> Option<String> {
             format!("the records that the policy {after} deletes")
         }
         LAKE_ENABLE if is_disabled => "its Iceberg table".to_owned(),
-        "remote.storage.enable" if is_disabled => "its records in tiered storage".to_owned(),
+        TIERED if is_disabled => "its records in tiered storage".to_owned(),
         _ => return None,
     })
 }
@@ -184,6 +207,31 @@ fn duration(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tiered_topic_keeps_a_retention_that_is_not_declared() {
+        let own = json!({TIERED: "true", "retention.ms": "5", "retention.bytes": "6"});
+        let options = json!([{"name": TIERED, "value": "true"}]);
+        let stored = json!({"partitions": 1, "configs": own, "options": options});
+        let removed = json!({TIERED: null, "retention.ms": null, "retention.bytes": null});
+        for (declared, changed) in [
+            (json!({TIERED: true}), Value::Null),
+            (json!({TIERED: true, "retention.ms": 5}), Value::Null),
+            (
+                json!({TIERED: true, "retention.ms": -1}),
+                json!({"retention.ms": "-1"}),
+            ),
+            (
+                json!({TIERED: true, "retention.bytes": 7}),
+                json!({"retention.bytes": "7"}),
+            ),
+            (json!({}), removed),
+        ] {
+            let topic = Declared::parse(&json!({"configs": declared})).unwrap();
+            let change = topic.compare(Some(&stored), &Value::Null).unwrap();
+            assert_eq!(alteration(&change.fields)["configs"], changed, "{declared}");
+        }
+    }
 
     #[test]
     fn only_own_options_are_compared_and_losses_follow_the_values_in_effect() {
