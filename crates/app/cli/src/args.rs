@@ -120,6 +120,33 @@ pub mod tests {
     }
 
     #[test]
+    fn every_option_with_a_time_takes_a_duration_or_a_number() {
+        let mut pending = vec![crate::help::command_line()];
+        let mut checked = 0;
+        while let Some(command) = pending.pop() {
+            pending.extend(command.get_subcommands().cloned());
+            for option in command.get_arguments() {
+                let expected: u64 = match option.get_long() {
+                    Some("timeout") => 90,
+                    Some(long) if long.ends_with("-ms") => 90_000,
+                    _ => continue,
+                };
+                let value = clap::Arg::new("value").value_parser(option.get_value_parser().clone());
+                let parser = clap::Command::new("test").arg(value);
+                for text in ["1m30s".to_owned(), expected.to_string()] {
+                    let matches = parser.clone().try_get_matches_from(["test", text.as_str()]);
+                    let parsed = matches
+                        .ok()
+                        .and_then(|mut all| all.remove_one::<u64>("value"));
+                    assert_eq!(parsed, Some(expected), "{} {text}", option.get_id());
+                }
+                checked += 1;
+            }
+        }
+        assert!(checked >= 10);
+    }
+
+    #[test]
     fn help_lists_own_options_before_shared_ones() {
         let commands = all_commands();
         assert!(commands.len() > 60);

@@ -1,7 +1,8 @@
 //! The question that a command asks in a terminal before it deletes records, or something that
 //! others use. Without a terminal it asks nothing, so that scripts need no option.
 //!
-//! Commands that refuse a script without `--yes`, such as `reset`, ask for themselves.
+//! Commands that refuse a script without `--yes`, such as `reset`, ask for themselves. So do
+//! `topic alter` and `topic delete`, whose questions need answers of the node.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use millstream_command::Error;
@@ -37,7 +38,6 @@ const QUESTIONS: &[(&str, &str)] = &[
     ("tier backup --end", "End the backup? Its checkpoints expire, and the cluster can't be restored from them."),
     ("tier offload --accept-loss", "Give up the missing records of {topic}? Records that only the store has are deleted."),
     ("token delete", "Delete the token {name}? The programs that use it are refused."),
-    ("topic delete", "Delete the topic {name} with all its records, and the offsets of its readers?"),
     ("user delete", "Delete the user {name} with its tokens and ACLs? Its clients and deployments stop."),
     ("verify --delete-extra", "Delete the rows that only the tables of the sinks have, whoever wrote them?"),
     ("webhook delete", "Delete the webhook {name} with its secret? The requests of its sender are refused."),

@@ -34,7 +34,13 @@ const DELETING: &[(&str, &str)] = &[
     ("tier backup --end", "checkpoints expire"),
     ("tier offload x --accept-loss", "missing records of x"),
     ("token delete x", "x? The programs that use it"),
+    ("topic alter x -c retention.ms=60000", "x? It loses records older than 1 minute"),
+    ("topic alter x -c retention.bytes=1", "records beyond 1 bytes"),
+    ("topic alter x -c cleanup.policy=compact", "the policy compact deletes"),
+    ("topic alter kept --unset cleanup.policy", "the policy delete deletes"),
+    ("topic alter kept --unset retention.ms", "records older than"),
     ("topic delete x", "x with all its records"),
+    ("topic delete kept", "It is used by rule/reader."),
     ("topic empty x", "all records of x"),
     ("user delete x", "x with its tokens and ACLs"),
     ("verify --repair --delete-extra", "Delete the rows"),
@@ -82,6 +88,12 @@ fn each_deleting_command_names_its_harm_and_asks() {
     for topic in ["x", "y", "z"] {
         node.ok(&["topic", "create", topic]);
     }
+    for line in [
+        "topic create kept -c cleanup.policy=compact -c retention.ms=-1",
+        "rule create reader --topic kept --to-topic copies",
+    ] {
+        node.ok(&Vec::from_iter(line.split(' ')));
+    }
     for (line, harm) in DELETING {
         let (has_succeeded, shown) = in_terminal(&node, line, "n\n");
         assert!(
@@ -89,6 +101,15 @@ fn each_deleting_command_names_its_harm_and_asks() {
             "{line}: {shown}"
         );
     }
+    for (line, answers) in [
+        ("topic alter x -c retention.ms=-1", ""),
+        ("topic alter x -c retention.ms=60000", "y\n"),
+        ("topic alter x -c retention.ms=1000 --yes", ""),
+    ] {
+        let (has_succeeded, shown) = in_terminal(&node, line, answers);
+        assert!(has_succeeded && shown.contains(": altered"), "{shown}");
+    }
+    node.ok(&["topic", "alter", "z", "-c", "retention.ms=1000"]);
     for (line, answers) in [("topic delete x", "y\n"), ("topic delete y --yes", "")] {
         let (has_succeeded, shown) = in_terminal(&node, line, answers);
         assert!(has_succeeded && shown.contains(": deleted"), "{shown}");

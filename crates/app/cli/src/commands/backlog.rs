@@ -28,8 +28,9 @@ pub struct Wait {
     /// continues in the background.
     #[arg(
         long,
-        value_name = "SECONDS",
-        default_value_t = 60,
+        value_name = "DURATION",
+        value_parser = millstream_command::duration::seconds,
+        default_value = "60s",
         conflicts_with = "no_wait"
     )]
     timeout: u64,

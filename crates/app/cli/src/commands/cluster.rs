@@ -67,7 +67,13 @@ enum Verb {
         #[arg(long, value_name = "NODES", num_args = 0..=1, default_missing_value = "3")]
         wait: Option<usize>,
         /// Fail if --wait takes longer than this.
-        #[arg(long, value_name = "SECONDS", default_value_t = 600, requires = "wait")]
+        #[arg(
+            long,
+            value_name = "DURATION",
+            default_value = "10m",
+            requires = "wait"
+        )]
+        #[arg(value_parser = millstream_command::duration::seconds)]
         timeout: u64,
     },
     /// Let a node with an empty data folder form a new cluster, before its start or while it waits.

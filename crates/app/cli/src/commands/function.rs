@@ -121,7 +121,7 @@ struct Deploy {
     at_least_once: bool,
     /// Milliseconds between commits of outputs and offsets [default: the node's
     /// task.commit.interval.ms].
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = millstream_command::duration::milliseconds)]
     commit_interval_ms: Option<u64>,
     /// Number of shards, which divide the input partitions and run on several cores and nodes. With
     /// state, it must divide the partition count of each input [default: 1].
@@ -150,7 +150,7 @@ struct Deploy {
 #[derive(Args)]
 struct LimitOptions {
     /// CPU time limit for one batch, in milliseconds [default: 2000].
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = millstream_command::duration::milliseconds)]
     cpu_ms: Option<u64>,
     /// Memory limit in bytes [default: 64 MiB].
     #[arg(long, value_name = "BYTES")]
@@ -175,10 +175,10 @@ struct StateOptions {
     event_time: bool,
     /// The time by which records may be out of order. The watermark, which fires the timers, stays
     /// this far behind [default: 5000].
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = millstream_command::duration::milliseconds)]
     watermark_delay_ms: Option<u64>,
     /// Delete a state this long after its last change. Implies --state.
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = millstream_command::duration::milliseconds)]
     state_ttl_ms: Option<u64>,
 }
 

@@ -172,8 +172,9 @@ struct Promote {
     /// stay behind.
     #[arg(long)]
     force: bool,
-    /// The longest wait for the source, up to 600. After it, nothing is promoted.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    /// The longest wait for the source, up to 10m. After it, nothing is promoted.
+    #[arg(long, value_name = "DURATION", default_value = "60s")]
+    #[arg(value_parser = millstream_command::duration::seconds)]
     timeout: u64,
 }
 

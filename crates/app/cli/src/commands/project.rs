@@ -130,7 +130,7 @@ pub struct Apply {
     #[arg(long)]
     no_wait: bool,
     /// The longest wait for records. The command fails after it, and the objects keep running.
-    #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_timeout)]
     timeout: u64,
     /// Change nothing. Run the deployed and the declared pipeline on a copy of the inputs, on this
     /// machine, and print the rows, dead letters and requests that differ.
@@ -256,4 +256,11 @@ fn write_project(folder: &Path, mut files: Files) -> Result<(), Error> {
     let schema = format!("{:#}\n", millstream_server::project_schema());
     files.insert(MANIFEST_SCHEMA.to_owned(), schema.into_bytes());
     project::write_files(folder, &files)
+}
+
+fn parse_timeout(text: &str) -> Result<u64, String> {
+    match millstream_command::duration::seconds(text)? {
+        0 => Err("expected at least 1s".to_owned()),
+        seconds => Ok(seconds),
+    }
 }

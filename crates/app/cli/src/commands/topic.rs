@@ -9,10 +9,11 @@ mod template;
 
 use crate::args::Node;
 use crate::backend::Backend;
+use crate::consent::has_terminal;
 use crate::target::Target;
 use clap::{Args, Subcommand};
 use millstream_command::Error;
-use millstream_command::http::{Client, segment};
+use millstream_command::http::{Client, rows, segment};
 use millstream_command::output::{Format, confirm, counted, print, print_result};
 use serde_json::{Map, Value, json};
 
@@ -115,6 +116,9 @@ struct Alter {
     /// The new number of partitions; it can only grow.
     #[arg(long, short)]
     partitions: Option<i32>,
+    /// Do not ask in a terminal before a change that deletes records, such as a shorter retention.
+    #[arg(long, short)]
+    yes: bool,
 }
 
 /// Runs the command.
@@ -167,6 +171,9 @@ pub async fn run(command: Topic) -> Result<(), Error> {
         Verb::Alter(alter) => {
             let mut configs = pairs(&alter.configs)?;
             configs.extend(alter.unset.iter().map(|name| (name.clone(), Value::Null)));
+            if !alter.yes && has_terminal() {
+                confirm_losses(&backend, &alter.name, &configs).await?;
+            }
             let body = json!({"configs": configs, "partitions": alter.partitions});
             let body = with_replicas(body, alter.replicas);
             let answer = backend.alter_topic(&alter.name, &body).await?;
@@ -203,9 +210,19 @@ async fn empty(node: &Node, client: &Client, args: &Empty) -> Result<(), Error> 
 async fn delete(backend: &Backend, name: &str, yes: bool, force: bool) -> Result<(), Error> {
     let topic = backend.topic(name).await.unwrap_or_default();
     let mut partitions = topic["partition_details"].as_array().into_iter().flatten();
-    if !yes && has_append_table(&topic) && partitions.any(|one| one["log_start"] != 0) {
-        let what = format!("{name}, whose Iceberg table is the only copy of its older rows");
-        confirm(&format!("Delete {what}?"), &format!("delete {what}"))?;
+    let is_only_copy = has_append_table(&topic) && partitions.any(|one| one["log_start"] != 0);
+    if !yes && (is_only_copy || has_terminal()) {
+        let what = if is_only_copy {
+            format!("{name}, whose Iceberg table is the only copy of its older rows")
+        } else {
+            format!("the topic {name} with all its records, and the offsets of its readers")
+        };
+        let users = users_of(backend, name).await.join(", ");
+        let question = match users.as_str() {
+            "" => format!("Delete {what}?"),
+            users => format!("Delete {what}? It is used by {users}."),
+        };
+        confirm(&question, &format!("delete {what}"))?;
     }
     backend.delete_topic(name, force).await?;
     if has_append_table(&topic) {
@@ -214,6 +231,53 @@ async fn delete(backend: &Backend, name: &str, yes: bool, force: bool) -> Result
         );
     }
     Ok(())
+}
+
+/// Asks if the new options delete records. A topic that the user may not describe counts as one
+/// without limits.
+async fn confirm_losses(
+    backend: &Backend,
+    name: &str,
+    configs: &Map<String, Value>,
+) -> Result<(), Error> {
+    let topic = backend.topic(name).await.unwrap_or_default();
+    let defaults = ask_node(backend, "/v1/topic-options").await;
+    let losses = millstream_project::topic_losses(&topic, configs, &defaults).join(", and ");
+    if losses.is_empty() {
+        return Ok(());
+    }
+    confirm(&format!("Alter {name}? It loses {losses}."), "alter it")
+}
+
+/// Returns the objects that read or write a topic, as KIND/NAME.
+async fn users_of(backend: &Backend, topic: &str) -> Vec<String> {
+    let covers = |name: &str| {
+        let prefix = name.strip_suffix('*');
+        prefix.map_or(name == topic, |prefix| topic.starts_with(prefix))
+    };
+    let mut answer = ask_node(backend, "/v1/objects?health=false").await;
+    let mut objects = rows(answer["objects"].take());
+    objects.retain(|one| {
+        let fields = ["inputs", "by_key", "outputs", "dead_letters", "owned"];
+        let lists = fields.into_iter().filter_map(|field| one[field].as_array());
+        lists.flatten().filter_map(Value::as_str).any(covers)
+    });
+    let id = |one: &Value| {
+        let kind = one["kind"].as_str().unwrap_or_default();
+        match one["name"].as_str() {
+            Some(name) => format!("{kind}/{name}"),
+            None => format!("another user's {kind}"),
+        }
+    };
+    objects.iter().map(id).collect()
+}
+
+/// Returns details for a question, or null if the cluster does not give them.
+async fn ask_node(backend: &Backend, path: &str) -> Value {
+    match backend {
+        Backend::Node(client) => client.get(path).await.unwrap_or_default(),
+        Backend::Kafka(_) => Value::Null,
+    }
 }
 
 fn has_append_table(topic: &Value) -> bool {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const EXAMPLES: &str = r"Examples:
   millstream wait
-  millstream wait view/revenue connector/report --timeout 300";
+  millstream wait view/revenue connector/report --timeout 5m";
 
 /// Wait until the deployments have processed all records that were written so far.
 ///
@@ -28,8 +28,7 @@ pub struct Wait {
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// The longest wait. The error after it names the step that is not done.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_timeout)]
     timeout: u64,
 }
 
@@ -45,4 +44,11 @@ pub async fn run(command: Wait) -> Result<(), Error> {
         answer["elapsed_ms"]
     );
     print_result(command.node.output, &sentence, &answer)
+}
+
+fn parse_timeout(text: &str) -> Result<u64, String> {
+    match millstream_command::duration::seconds(text)? {
+        seconds @ 1..=86_400 => Ok(seconds),
+        _ => Err("expected a duration from 1s to 1d".to_owned()),
+    }
 }

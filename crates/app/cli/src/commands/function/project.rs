@@ -91,6 +91,7 @@ pub struct Test {
     limits: super::LimitOptions,
     /// Move the simulated clock on after the last record, so that timers fire.
     #[arg(long, value_name = "MS", default_value_t = 0)]
+    #[arg(value_parser = millstream_command::duration::milliseconds)]
     advance_ms: u64,
     /// A table for lookups, with its rows in the format of --json. Can be repeated.
     #[arg(long, value_name = "NAME=FILE")]
