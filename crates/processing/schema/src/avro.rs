@@ -5,6 +5,7 @@ pub(crate) mod container;
 mod datum;
 mod default;
 mod default_check;
+mod lenient;
 mod nodes;
 mod number_literals;
 mod plan;
@@ -96,6 +97,7 @@ impl Parsed {
 
 fn for_library(schema: &Json) -> String {
     let mut schema = schema.to_value();
+    lenient::clean(&mut schema);
     default_check::hide(&mut schema);
     schema.to_string()
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod date;
 pub(crate) mod decode;
+mod enums;
 pub(crate) mod infer;
 pub(crate) mod metered;
 pub(crate) mod plain;
@@ -70,14 +71,14 @@ impl Parsed {
         let references = self
             .references
             .iter()
-            .map(|(name, tree)| (name.clone(), tree.to_value()))
+            .map(|(name, tree)| (name.clone(), for_library(tree)))
             .collect();
         let options = jsonschema::options_for::<metered::Metered>()
             .with_base_uri(BASE)
             .with_retriever(References(references));
         with_large_stack(|| {
             options
-                .build(&self.root.to_value())
+                .build(&for_library(&self.root))
                 .map_err(|error| describe_error(&error))
         })
         .map_err(|reason| Error::InvalidSchema {
@@ -120,6 +121,12 @@ impl Parsed {
         })?;
         Some((found, document))
     }
+}
+
+fn for_library(schema: &Json) -> serde_json::Value {
+    let mut schema = schema.to_value();
+    enums::clean(&mut schema);
+    schema
 }
 
 /// Formats a validation error with its position.

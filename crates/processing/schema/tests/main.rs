@@ -7,4 +7,5 @@ mod avro_columns;
 mod decoded;
 mod inference;
 mod json_columns;
+mod lenient;
 mod protobuf;
