@@ -178,6 +178,7 @@ impl Operator for Writer {
         let all: Vec<usize> = (0..layout.parts.len()).collect();
         let mut builder = RowBuilder::new(&layout, &all, self.schemas.clone());
         builder.refuse_unknown_fields(&layout.topic);
+        builder.refuse_rounding();
         let records = input.clone();
         let partition = self.context.partition;
         let compute = &self.context.runtime.compute;

@@ -335,6 +335,13 @@ impl<'a> Rows<'a> {
         let form = field.convert(json, &column.kind, &mut self.text);
         let form = form.map_err(|reason| unfit(self.table, column, json, &reason))?;
         let may_round = match column.kind {
+            // A `number` of JSON Schema can have any digits, unlike a database's float.
+            ColumnType::Float64 if field.native.is_none() => true,
+            ColumnType::Array(ref item)
+                if **item == ColumnType::Float64 && field.native.is_none() =>
+            {
+                true
+            }
             ColumnType::Float32 | ColumnType::Float64 => {
                 field.is_untyped() || field.kind != column.kind || !json.contains(&b'.')
             }

@@ -199,3 +199,27 @@ async fn a_type_that_the_sink_has_chosen_is_widened_or_refuses_a_number() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_number_of_a_json_schema_is_not_rounded() {
+    let number = json!({"type": "number"});
+    let array = json!({"type": "array", "items": number});
+    let long = "0.12345678901234567890123";
+    let cases = [
+        (number, "0.30000000000000004", long.to_owned()),
+        (array, "[0.30000000000000004]", format!("[1,{long}]")),
+    ];
+    // MySQL stores arrays as JSON.
+    for (property, short, long) in cases.into_iter().take(either(2, 1)) {
+        let rig = Rig::new();
+        let properties = json!({"id": {"type": "integer"}, "n": property});
+        let schema = json!({"type": "object", "properties": properties});
+        rig.register("t-value", &schema.to_string());
+        rig.append(&[format!(r#"{{"id":1,"n":{short}}}"#)]).await;
+        rig.deploy(json!({}), json!({})).await;
+        rig.settle("t").await;
+        rig.append(&[format!(r#"{{"id":2,"n":{long}}}"#)]).await;
+        assert_has(&rig.failure().await, &["\"n\"", "would be rounded"]);
+        assert_eq!(rig.sql("SELECT id FROM t"), "1");
+    }
+}

@@ -70,3 +70,16 @@ pub(crate) fn digits(bytes: &[u8], scale: usize) -> Option<String> {
         format!("{minus}{whole}.{fraction}")
     })
 }
+
+/// Returns whether a float has other digits than its text: the shortest ones, or as many.
+#[must_use]
+pub fn float_differs(float: impl std::fmt::LowerExp, text: &str) -> bool {
+    let digits = |text: &str| {
+        let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
+        let all = String::from_iter(mantissa.chars().filter(char::is_ascii_digit));
+        all.trim_matches('0').to_owned()
+    };
+    let given = digits(text);
+    let precision = given.len().clamp(1, 400) - 1;
+    digits(&format!("{float:e}")) != given && digits(&format!("{float:.precision$e}")) != given
+}

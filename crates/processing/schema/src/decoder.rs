@@ -159,6 +159,15 @@ impl Decoder {
         }
     }
 
+    /// Makes a row of JSON invalid if a float would round one of its numbers.
+    pub fn refuse_rounding(&mut self) {
+        match &mut self.reader {
+            Reader::JsonRecord(plan) => plan.refuse_rounding(),
+            Reader::JsonValue(value) => value.refuse_rounding(),
+            Reader::Avro(_) => {}
+        }
+    }
+
     /// Makes a row invalid if it has a value that would get no column. A database source
     /// registers its columns itself, so its rows stay valid; see [`Self::take_unknown_fields`].
     pub fn refuse_unknown_fields(&mut self, topic: &str) {

@@ -46,7 +46,7 @@ pub use cache::{SchemaCache, SubjectCheck, SubjectReader};
 pub use column_type::{ColumnType, type_arguments};
 pub use comparison::Comparison;
 pub use compat::{Compatibility, Level};
-pub use decimal::{FREE_NUMERIC, without_trailing_zeros};
+pub use decimal::{FREE_NUMERIC, float_differs, without_trailing_zeros};
 pub use decoder::{BATCH_BYTES_MAX, BadRow, Decoded, Decoder, FormerValues, UNKNOWN_FIELDS_MAX};
 pub use derive::{INT32, closed_json_schema, growing_json_schema, json_schema};
 pub use encoder::Encoder;

@@ -111,6 +111,13 @@ impl RowBuilder {
         self
     }
 
+    /// See [`Decoder::refuse_rounding`].
+    pub fn refuse_rounding(&mut self) {
+        if let Some(decoder) = &mut self.decoder {
+            decoder.refuse_rounding();
+        }
+    }
+
     /// Returns the misfits that were read as null so far.
     #[must_use]
     pub fn misfits(&self) -> Option<&MisfitCounts> {

@@ -330,3 +330,29 @@ proptest! {
         prop_assert_eq!(decoded.batch.num_rows() + decoded.bad.len(), values.len());
     }
 }
+
+#[test]
+fn only_a_decoder_that_refuses_rounding_refuses_long_numbers() {
+    let number = json!({"type": "number"});
+    for (property, form) in [
+        (number.clone(), "N"),
+        (json!({"type": "array", "items": number}), "[1, N]"),
+        (
+            json!({"type": "object", "properties": {"a": number}}),
+            r#"{"a":N}"#,
+        ),
+    ] {
+        for mark in ["title", "millstream.inferred"] {
+            let schema = json!({mark: "t", "type": "object", "properties": {"n": property}});
+            let values = ["0.30000000000000004", "0.12345678901234567890123"]
+                .map(|it| format!(r#"{{"n":{}}}"#, form.replace('N', it)));
+            let values = values.each_ref().map(|it| Some(it.as_bytes()));
+            assert_eq!(decode(&schema, &values).batch.num_rows(), 2);
+            let (table, schemas) = table(&schema);
+            let mut decoder = Decoder::new(table, &[0], schemas);
+            decoder.refuse_rounding();
+            let decoded = decoder.decode(&values.into_iter().collect()).unwrap();
+            assert_eq!(Vec::from_iter(decoded.bad.iter().map(|it| it.index)), [1]);
+        }
+    }
+}

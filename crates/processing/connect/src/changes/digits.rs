@@ -1,6 +1,7 @@
 //! Finds the values that lose digits in a column. Most servers round without an error.
 
 use super::ColumnType;
+use millstream_schema::float_differs;
 
 /// Returns whether a column of this type drops digits of a number, a time, or an array of them.
 #[must_use]
@@ -25,10 +26,10 @@ pub fn rounds(column: &ColumnType, text: &str) -> bool {
             time.contains(|digit| matches!(digit, '1'..='9'))
         }
         ColumnType::Float32 if text.len() > 6 => {
-            text.parse::<f32>().is_ok_and(|it| differs(it, text))
+            text.parse::<f32>().is_ok_and(|it| float_differs(it, text))
         }
         ColumnType::Float64 if text.len() > 15 => {
-            text.parse::<f64>().is_ok_and(|it| differs(it, text))
+            text.parse::<f64>().is_ok_and(|it| float_differs(it, text))
         }
         ColumnType::Array(ref item) => {
             let mut items = text.split([',', '"', '[', ']', '{', '}']);
@@ -67,18 +68,6 @@ pub fn fixed_point(text: &str, scale: usize) -> Option<(String, bool)> {
     let dot = if fraction.is_empty() { "" } else { "." };
     let is_rounded = dropped.iter().any(|digit| *digit != b'0');
     Some((format!("{sign}{whole:0>1}{dot}{fraction}"), is_rounded))
-}
-
-/// Returns whether a float has other digits than its text: the shortest ones, or as many.
-fn differs(float: impl std::fmt::LowerExp, text: &str) -> bool {
-    let digits = |text: &str| {
-        let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
-        let all = String::from_iter(mantissa.chars().filter(char::is_ascii_digit));
-        all.trim_matches('0').to_owned()
-    };
-    let given = digits(text);
-    let precision = given.len().clamp(1, 400) - 1;
-    digits(&format!("{float:e}")) != given && digits(&format!("{float:.precision$e}")) != given
 }
 
 #[cfg(test)]

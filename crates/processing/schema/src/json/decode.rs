@@ -46,6 +46,8 @@ pub(crate) enum Value {
     Scalar(Shape),
     /// An inferred float or local timestamp, which refuses the values that it would change.
     Exact(Shape),
+    /// A float of 64 bits, which refuses the numbers that it would round.
+    Unrounded,
     Struct(Plan),
     List(Box<Self>),
     Map(Box<Self>),
@@ -91,6 +93,15 @@ impl Plan {
                 .collect_unknown(format!("{prefix}{}.", entry.name));
         }
         self.unknown_prefix = Some(prefix);
+    }
+
+    /// Refuses the numbers that a float would round. A database source writes none.
+    pub(crate) fn refuse_rounding(&mut self) {
+        if self.former_values.is_none() {
+            for entry in &mut self.fields {
+                entry.value.refuse_rounding();
+            }
+        }
     }
 
     pub(crate) fn accept_former_values(&mut self, handling: FormerValues) {
@@ -352,6 +363,7 @@ impl Value {
                 cursor.at = start;
                 return Err(type_mismatch(expected, cursor));
             }
+            Self::Unrounded => return unrounded(cursor, column, depth),
             Self::Struct(plan) => {
                 let row = column.len();
                 let Store::Struct(children) = &mut column.store else {
@@ -389,7 +401,16 @@ impl Value {
             Self::Scalar(shape @ (Shape::Float64 | Shape::Timestamp(_, false))) => {
                 *self = Self::Exact(shape.clone());
             }
-            Self::Scalar(_) | Self::Exact(_) | Self::Map(_) => {}
+            Self::Scalar(_) | Self::Exact(_) | Self::Unrounded | Self::Map(_) => {}
+        }
+    }
+
+    pub(crate) fn refuse_rounding(&mut self) {
+        match self {
+            Self::Struct(plan) => plan.refuse_rounding(),
+            Self::List(item) | Self::Map(item) => item.refuse_rounding(),
+            Self::Scalar(Shape::Float64) | Self::Exact(Shape::Float64) => *self = Self::Unrounded,
+            Self::Scalar(_) | Self::Exact(_) | Self::Unrounded => {}
         }
     }
 
@@ -557,6 +578,21 @@ fn scalar(
         (Shape::Date | Shape::Timestamp(..), b'"') => temporal(shape, cursor, column),
         _ => Err(type_mismatch(shape.type_name(), cursor)),
     }
+}
+
+fn unrounded(cursor: &mut Cursor<'_>, column: &mut Column, depth: usize) -> DecodeResult {
+    let start = cursor.at;
+    scalar(&Shape::Float64, cursor, column, depth)?;
+    let json = String::from_utf8_lossy(cursor.text[start..cursor.at].trim_ascii());
+    let is_rounded = |float: f64| crate::float_differs(float, &json);
+    if json.len() > 15 && json.parse::<f64>().is_ok_and(is_rounded) {
+        cursor.at = start;
+        return Err(type_mismatch(
+            "a number that a float does not round",
+            cursor,
+        ));
+    }
+    Ok(())
 }
 
 fn push_text(text: &Quoted<'_>, column: &mut Column) -> DecodeResult {
