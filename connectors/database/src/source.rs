@@ -22,6 +22,7 @@ mod marks;
 mod outline;
 mod position;
 mod reader;
+mod renames;
 mod row;
 mod schemas;
 mod scope;

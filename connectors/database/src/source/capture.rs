@@ -5,7 +5,7 @@ use super::doubt::{ARCHIVE, Doubt, RESTARTED, REWRITTEN};
 use super::layout::Layout;
 use super::outline::hash;
 use super::position::{Coverage, Hold, Stage, TablePosition};
-use super::schemas::Schemas;
+use super::schemas::{Schemas, left_out};
 use super::{Column, Database, Format, Scope, Table, TableName};
 use millstream_connect::{ErrorPolicy, OperatorError, SourceContext, TableProgress};
 use millstream_record::Columns;
@@ -95,9 +95,13 @@ impl Capture {
                 written = (!has_records).then(HashSet::new);
                 // After a reset, the schema shows that an empty topic was captured before.
                 let subject = value_subject(&opening.topic);
-                let has_schema = context.schemas.latest(&subject).is_some();
+                let schema = context.schemas.latest(&subject);
                 let is_first =
-                    !(has_records || stored.is_none() && existing.is_some() && has_schema);
+                    !(has_records || stored.is_none() && existing.is_some() && schema.is_some());
+                let (excluded, excluded_ids) = match &stored {
+                    Some(stored) => (stored.excluded.clone(), stored.excluded_ids.clone()),
+                    None => (schema.and_then(|it| left_out(&it.text))).unwrap_or_default(),
+                };
                 let mut position = TablePosition {
                     is_first,
                     coverage: if is_first {
@@ -108,7 +112,8 @@ impl Capture {
                     topic_id,
                     is_keyless,
                     is_limited: stored.as_ref().is_some_and(|stored| stored.is_limited),
-                    excluded: stored.map(|stored| stored.excluded).unwrap_or_default(),
+                    excluded,
+                    excluded_ids,
                     ..TablePosition::default()
                 };
                 if !opening.wants_snapshot || is_keyless && has_records {
@@ -157,33 +162,6 @@ impl Capture {
         }
     }
 
-    /// Returns the reason why a new column may be an excluded one under another name: that one is
-    /// gone, or the new one has taken its place.
-    pub fn renamed_column(
-        &self,
-        context: &SourceContext,
-        scope: &Scope,
-        table: &Table,
-    ) -> Option<String> {
-        let excluded = &self.position.excluded;
-        excluded.iter().find_map(|(old, place)| {
-            let now = table.left_out.get(old);
-            if now == Some(place) || !scope.excludes(&self.name, old) {
-                return None;
-            }
-            let registered = context.schemas.latest(&value_subject(&self.topic));
-            let registered = registered.as_ref().map(|schema| schema.text.as_str());
-            let schemas = Schemas::new(table, self.format, "", registered);
-            let names = table.columns.iter().map(|column| &column.name);
-            let (_, new) = names.enumerate().find(|(at, name)| {
-                (now.is_none() || at == place) && schemas.is_new(name) && !excluded.contains_key(*name)
-            })?;
-            Some(format!(
-                "its column {new:?} may be the column {old:?} of `exclude_columns` under a new name: add it to that setting, and remove it again if it is another column"
-            ))
-        })
-    }
-
     /// Takes over the catalog's description, and registers its schemas. Also returns the doubts
     /// that the outcome does not settle.
     ///
@@ -197,8 +175,10 @@ impl Capture {
     ) -> Result<(Outcome, Vec<String>), OperatorError> {
         self.estimated_rows = table.estimated_rows.take();
         let parts = std::mem::take(&mut table.parts);
-        let mut excluded = std::mem::take(&mut table.left_out);
-        excluded.retain(|name, _| scope.excludes(&self.name, name));
+        (table.left_out).retain(|name, _| scope.excludes(&self.name, name));
+        (table.left_out_ids).retain(|name, _| scope.excludes(&self.name, name));
+        let excluded = table.left_out.clone();
+        let excluded_ids = table.left_out_ids.clone();
         let mut gaps = std::mem::take(&mut table.gaps);
         let revision = (table.storage, std::mem::take(&mut table.revision));
         gaps.extend(self.truncation(context).await);
@@ -207,6 +187,7 @@ impl Capture {
         let is_stale = self.adopt::<D>(context, scope, table).await?;
         let position = &mut self.position;
         position.excluded = excluded;
+        position.excluded_ids = excluded_ids;
         let mut doubts = position.outline.update(&parts);
         let is_replaced = std::mem::replace(&mut position.table_id, table_id) != table_id;
         let loses_changes = |it: &String| matches!(Doubt::of(it), Doubt::Partition | Doubt::Rows);
@@ -247,6 +228,13 @@ impl Capture {
     pub fn has_columns_of(&self, logged: &Table) -> bool {
         let key =
             |table: &Table| BTreeSet::from_iter(table.key_columns().map(|it| it.name.clone()));
+        let is_in_place = |(name, place): (&String, &usize)| {
+            let before = logged.columns.iter().take_while(|it| it.name != *name);
+            logged.column(name).is_some() && before.filter(|it| !it.is_left_out).count() == *place
+        };
+        if !self.position.excluded.iter().all(is_in_place) {
+            return false;
+        }
         self.catalog.as_ref().is_some_and(|catalog| {
             let has_key = key(&catalog.table) == key(logged);
             let logged = logged.columns.iter().filter(|column| !column.is_left_out);
@@ -307,6 +295,7 @@ impl Capture {
         }
         if !has_safe_defaults {
             position.excluded.clear();
+            position.excluded_ids.clear();
         }
         position
     }

@@ -2,6 +2,7 @@
 
 use super::doubt::{ARCHIVE, Doubt, MORE, RESTARTED, UNCOPIED};
 use super::outline::Outline;
+use super::renames::is_rename;
 use super::{Database, Settings, TableName};
 use millstream_connect::{Error, Phase, SourceProgress, TableProgress};
 use millstream_types::ErrorKind;
@@ -91,6 +92,9 @@ pub(super) struct TablePosition {
     /// The part of [`Table::left_out`](super::Table::left_out) that `exclude_columns` names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub excluded: BTreeMap<String, usize>,
+    /// The same part of [`Table::left_out_ids`](super::Table::left_out_ids).
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub excluded_ids: BTreeMap<String, u32>,
     /// Changes since the last snapshot after which the topic may differ from the table. Each waits
     /// for its repair, or for a user.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -356,6 +360,11 @@ pub(super) fn accept<D: Database>(
         let scheduled = table.doubts.iter().filter(|it| table.repairs(it));
         table.doubts = scheduled.cloned().collect();
         table.uncompared = None;
+        // Only a user who names the table says that its excluded column was not renamed.
+        if !tables.is_empty() && is_rename(table.hold.as_ref()) {
+            table.excluded.clear();
+            table.excluded_ids.clear();
+        }
         table.accepted = table.gaps.iter().cloned().chain(archive).collect();
         position.incomplete_topics.remove(&table.topic_id);
         if table.hold == Some(Hold::Missing) && !named.iter().any(|it| it.to_string() == name) {

@@ -8,8 +8,17 @@ use millstream_connect::changes::TRANSFORMED;
 use millstream_connect::{OperatorError, SourceContext};
 use millstream_schema::{Comparison, SchemaType, key_subject, keyword, value_subject};
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 const FORMAT_KEYWORD: &str = "millstream.format";
+/// Keyword with [`Table::left_out`] and [`Table::left_out_ids`], which must outlast a reset.
+const LEFT_OUT_KEYWORD: &str = "millstream.left_out";
+
+/// Returns the places and the ids of the excluded columns that a registered schema names.
+pub(super) fn left_out(schema: &str) -> Option<(BTreeMap<String, usize>, BTreeMap<String, u32>)> {
+    let mut schema: Value = serde_json::from_str(schema).ok()?;
+    serde_json::from_value(schema.get_mut(LEFT_OUT_KEYWORD)?.take()).ok()
+}
 
 /// Derives the schemas of one table.
 pub struct Schemas<'a> {
@@ -63,6 +72,12 @@ impl<'a> Schemas<'a> {
         property.is_none_or(|property| property.get("deprecated").is_some())
     }
 
+    /// Returns whether the registered schema has exactly the table's columns, apart from dropped ones.
+    pub(super) fn has_same_names(&self) -> bool {
+        let mut columns = self.table.columns.iter();
+        !columns.any(|it| self.is_new(&it.name)) && self.dropped().iter().all(|it| self.is_new(it))
+    }
+
     /// Returns the names of the columns that the table has had, and lacks now.
     pub fn dropped(&self) -> Vec<&str> {
         let names = self.registered.keys().map(String::as_str);
@@ -102,11 +117,15 @@ impl<'a> Schemas<'a> {
     }
 
     fn value(&self, scope: &Scope, is_transformed: bool) -> String {
-        let mark = if is_transformed || self.was_transformed {
+        let mut mark = if is_transformed || self.was_transformed {
             format!("{TRANSFORMED},")
         } else {
             String::new()
         };
+        if !self.table.left_out.is_empty() {
+            let left_out = json!([self.table.left_out, self.table.left_out_ids]);
+            mark += &format!(r#""{LEFT_OUT_KEYWORD}":{left_out},"#);
+        }
         let columns = self.table.columns.iter();
         let present = columns.map(|column| (&column.name, self.property(column, true)));
         let dropped = (self.registered.iter())

@@ -84,6 +84,8 @@ pub struct Table {
     /// The columns that [`Self::retain_columns`] has removed, each with the number of remaining
     /// columns before it.
     pub left_out: BTreeMap<String, usize>,
+    /// The [`Column::id`] of each of these that has one.
+    pub left_out_ids: BTreeMap<String, u32>,
 }
 
 impl Table {
@@ -110,6 +112,10 @@ impl Table {
         let removed = (0..self.columns.len()).filter(|at| !is_kept[*at]);
         let removed = removed.map(|at| (self.columns[at].name.clone(), place(at)));
         self.left_out = removed.collect();
+        self.left_out_ids = (self.columns.iter())
+            .filter(|it| it.id != 0 && self.left_out.contains_key(&it.name))
+            .map(|it| (it.name.clone(), it.id))
+            .collect();
         let mut is_kept = is_kept.iter();
         self.columns.retain(|_| is_kept.next() == Some(&true));
         Ok(())

@@ -4,7 +4,7 @@ use crate::rig::{Rig, assert_has, either};
 use millstream_connect::testing::{key, merged, until};
 use millstream_connect::{Phase, SourceProgress};
 use millstream_record::Columns;
-use millstream_task::{DeploymentKey, DeploymentKind, State, Topics};
+use millstream_task::{DeploymentKey, DeploymentKind, ResetTo, State, Topics};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -46,6 +46,15 @@ impl Shop {
         self.0
             .deploy(json!({"topics": [self.topic(table)]}), settings)
             .await;
+    }
+
+    async fn accept(&self, table: &str) {
+        let spec = self.0.host.deployment(&self.key()).unwrap().spec;
+        let types = crate::rig::types();
+        let tables = [table.to_owned()];
+        let accept = |position| Ok(types.accept(&spec, position, &tables)?);
+        let host = &self.0.host;
+        host.edit_positions(&self.key(), accept).await.unwrap();
     }
 
     /// Runs statements while the node is down.
@@ -201,6 +210,11 @@ async fn column_that_is_excluded_in_all_tables_does_not_escape_by_a_rename() {
     .await;
     shop.until_warning("renamed is held back").await;
     shop.until_warning("swapped is held back").await;
+    if either(false, true) {
+        // MySQL has no ids that tell a drop from a rename.
+        shop.until_warning("dropped is held back").await;
+        shop.accept("dropped").await;
+    }
     shop.until_value(r#"{"id":0}{"id":1}"#, || shop.latest("dropped"))
         .await;
     shop.capture(json!({"tables": tables, "exclude_columns": "*.v,*.w"}))
@@ -208,6 +222,65 @@ async fn column_that_is_excluded_in_all_tables_does_not_escape_by_a_rename() {
     for table in ["renamed", "swapped"] {
         shop.until_value(r#"{"id":1}"#, || shop.latest(table)).await;
         assert!(!shop.log(table).contains('7'), "{}", shop.log(table));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn excluded_column_does_not_escape_by_a_known_name_a_new_table_or_a_reset() {
+    let changes = [
+        (
+            "reused",
+            "reused",
+            "DROP n; ALTER TABLE reused RENAME COLUMN v TO n",
+        ),
+        (
+            "traded",
+            "traded",
+            either(
+                "RENAME n TO x; ALTER TABLE traded RENAME v TO n; ALTER TABLE traded RENAME x TO v",
+                "CHANGE n v int, CHANGE v n int",
+            ),
+        ),
+        ("plain", "plain", "RENAME COLUMN v TO w"),
+        (
+            "former",
+            "moved",
+            "RENAME TO moved; ALTER TABLE moved RENAME COLUMN v TO w",
+        ),
+    ];
+    let create = |table| {
+        format!(
+            "CREATE TABLE {table} (id int PRIMARY KEY, n int, v int); INSERT INTO {table} VALUES (1, 0, 7);"
+        )
+    };
+    let shop = Shop::new(&changes.map(|(table, ..)| create(table)).concat());
+    shop.capture(json!({"tables": "*", "exclude_columns": "*.v"}))
+        .await;
+    for (table, name, change) in changes {
+        shop.0.sql(&format!(
+            "ALTER TABLE {table} {change}; UPDATE {name} SET id = 2"
+        ));
+        shop.until_warning(&format!("{name} is held back")).await;
+        assert!(!shop.log(name).contains('7'), "{}", shop.log(name));
+    }
+    shop.0.sql("DROP TABLE moved");
+    shop.0
+        .host
+        .reset(&shop.key(), ResetTo::Earliest)
+        .await
+        .unwrap();
+    shop.0
+        .sql("CREATE TABLE later (id int PRIMARY KEY); INSERT INTO later VALUES (1)");
+    let has_later = || {
+        shop.progress()
+            .tables
+            .iter()
+            .any(|it| it.table.ends_with("later") && it.phase == Phase::Streaming)
+    };
+    shop.until("the new session", has_later).await;
+    for name in ["reused", "traded", "plain"] {
+        shop.until_warning(&format!("{name} is held back")).await;
+        assert!(!shop.log(name).contains('7'), "{}", shop.log(name));
     }
 }
 

@@ -207,9 +207,11 @@ impl<D: Database> Session<D> {
                 Err(reason) => self.refusals.push(Refused { name, reason }),
             }
         }
+        let missing =
+            Vec::from_iter((0..self.captures.len()).filter(|it| !present.contains_key(it)));
         for index in 0..self.captures.len() {
             match present.remove(&index) {
-                Some(Ok(table)) => self.describe_table(index, table).await?,
+                Some(Ok(table)) => self.describe_table(index, table, &missing).await?,
                 Some(Err(refused)) => self.hold(index, Hold::Definition(refused.reason)),
                 None => self.hold(index, Hold::Missing),
             }
@@ -217,9 +219,20 @@ impl<D: Database> Session<D> {
         Ok(())
     }
 
-    async fn describe_table(&mut self, index: usize, table: Table) -> Result<(), OperatorError> {
+    /// `missing` has the indexes of the captures whose tables the catalog lacks.
+    async fn describe_table(
+        &mut self,
+        index: usize,
+        table: Table,
+        missing: &[usize],
+    ) -> Result<(), OperatorError> {
         let capture = &self.captures[index];
-        if let Some(reason) = capture.renamed_column(&self.context, &self.scope, &table) {
+        let mut reason = capture.renamed_column(&self.context, &self.scope, &table);
+        if reason.is_none() && capture.position.shape == 0 {
+            let mut missing = missing.iter().map(|at| &self.captures[*at]);
+            reason = missing.find_map(|it| it.renamed_table(&self.context, &self.scope, &table));
+        }
+        if let Some(reason) = reason {
             self.hold(index, Hold::Definition(reason));
             return Ok(());
         }
