@@ -31,7 +31,7 @@ use millstream_task::{
     FunctionRunner, FunctionUse, Impact, Kind, Lane, Operator, Plan, Span, StartAt, TopicView,
     Topics, Work,
 };
-use millstream_types::{ErrorKind, TopicPartition};
+use millstream_types::{ErrorKind, Offset, TopicPartition};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -112,9 +112,11 @@ impl Rules {
                 }
                 let route = Arc::new(route);
                 let output = target.to.topic();
-                let has_backlog = |partition: &TopicPartition| {
-                    let owner = RulePartition::new(&rule.name, name, *partition);
-                    output.is_none() && waiting.iter().any(|(known, _)| *known == owner)
+                let first_retry = |partition: TopicPartition| {
+                    let owner = RulePartition::new(&rule.name, name, partition);
+                    let (_, offsets) = waiting.iter().find(|(known, _)| *known == owner)?;
+                    let first = Offset(offsets.iter().copied().min().unwrap_or(i64::MAX));
+                    output.is_none().then_some((partition, first))
                 };
                 let lane = name.clone();
                 let span = spans.iter().find(|span| span.lane == *name);
@@ -132,7 +134,7 @@ impl Rules {
                     backlog: topic
                         .iter()
                         .flat_map(TopicView::topic_partitions)
-                        .filter(has_backlog)
+                        .filter_map(first_retry)
                         .collect(),
                     output,
                     dead_letter_topic: target.dead_letter_topic.clone(),
@@ -250,7 +252,7 @@ impl Kind for Rules {
                 .iter()
                 .filter(|(owner, _)| owner.lane() == lane.name)
             {
-                let retries = |partition: &TopicPartition| {
+                let retries = |(partition, _): &(TopicPartition, Offset)| {
                     RulePartition::new(&rule.name, &lane.name, *partition) == *owner
                 };
                 if !lane.backlog.iter().any(retries) {
@@ -262,7 +264,7 @@ impl Kind for Rules {
             let rule = rule.name.clone();
             return Err(Error::Undelivered { rule, events }.into());
         }
-        Ok(())
+        self.check_stranded(&rule, deployment).await
     }
 
     async fn impact(

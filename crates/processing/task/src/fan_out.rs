@@ -80,8 +80,9 @@ pub struct Lane {
     pub output: Option<String>,
     /// Topic for failed records.
     pub dead_letter_topic: String,
-    /// Partitions whose operator has stored work, and so must not wait for a record.
-    pub backlog: Vec<TopicPartition>,
+    /// Partitions whose operator has stored work, and so must not wait for a record. Each has the
+    /// first offset of that work.
+    pub backlog: Vec<(TopicPartition, Offset)>,
     /// Creates the operator of a partition, at its first record.
     pub operator: Box<dyn Fn(TopicPartition) -> Box<dyn Operator> + Send + Sync>,
 }
@@ -141,6 +142,12 @@ impl Span {
 const NO_END: Offset = Offset(i64::MAX);
 
 impl Lane {
+    /// Returns the first offset of a partition that waits for a retry.
+    fn first_retry(&self, partition: TopicPartition) -> Option<Offset> {
+        let found = self.backlog.iter().find(|(one, _)| *one == partition);
+        found.map(|(_, offset)| *offset)
+    }
+
     fn end(&self, partition: TopicPartition) -> Offset {
         let span = self.span.as_ref();
         span.map_or(NO_END, |span| span.range(partition).end)

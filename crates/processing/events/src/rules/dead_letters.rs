@@ -1,12 +1,14 @@
-//! Counts the dead letters of a target before a redelivery, so that its answer is true.
+//! Counts the dead letters of a target before a redelivery, so that its answer is true, and
+//! before a change after which no redelivery would find them.
 
 use super::Rules;
 use super::trace::{SEARCH_TIME_MAX, Wanted};
-use crate::route::Route;
+use crate::route::{Route, Source};
+use crate::rule::Rule;
 use crate::selector::{failed_target, origin_of};
 use millstream_record::Columns;
-use millstream_task::{Error, Span, TopicView};
-use millstream_types::Offset;
+use millstream_task::{Deployment, Error, Span, TopicView};
+use millstream_types::{ErrorKind, Offset};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,6 +25,43 @@ pub struct LetterCounts {
 }
 
 impl Rules {
+    /// Refuses another input or dead-letter topic while a topic without retention has dead letters
+    /// of the previous generation. They would stay for ever, and keep those of other rules too.
+    pub(super) async fn check_stranded(&self, rule: &Rule, next: &Deployment) -> Result<(), Error> {
+        let name = &rule.name;
+        let Some((_, spec)) = next.history.last() else {
+            return Ok(());
+        };
+        let Ok(old) = Rule::parse(name, spec).map(Arc::new) else {
+            return Ok(());
+        };
+        let topics = self.0.ports.topics.as_ref();
+        for (number, target) in old.targets.iter().enumerate() {
+            let letters = &target.dead_letter_topic;
+            let kept = rule.targets.iter().find(|one| one.id == target.id);
+            let is_moved = old.input.topic() != rule.input.topic()
+                || kept.is_some_and(|one| one.dead_letter_topic != *letters);
+            let Some(topic) = topics.topic(letters) else {
+                continue;
+            };
+            if !is_moved || !topic.never_expires() {
+                continue;
+            }
+            let span = Span::of(topics, &topic).await?;
+            let route = Route::new(self.0.clone(), old.clone(), number, Source::DeadLetters);
+            let counts = self.count_letters(route, (None, &span), LetterCounts::default());
+            let counts = counts.await?;
+            let count = counts.sendable + counts.unsendable;
+            if count > 0 {
+                let message = format!(
+                    "rule {name:?} can't get another input or dead-letter topic, because {letters:?} has {count} of its dead letters, which it could then not send: run `millstream rule redeliver` for it and for the other rules of that topic, or drop those of all with `millstream topic empty {letters} --yes`, or create a rule with another name"
+                );
+                return Err(Error::new(ErrorKind::Conflict, message));
+            }
+        }
+        Ok(())
+    }
+
     /// Adds the dead letters of a route in the span `next` to `counts`, except for those in `last`,
     /// which is the span of the previous redelivery.
     pub(super) async fn count_letters(

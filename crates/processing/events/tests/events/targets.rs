@@ -5,7 +5,7 @@ use crate::harness::{Harness, event, put, until};
 use millstream_events::{DEAD_LETTER_TOPIC, LetterCounts, Repeat};
 use millstream_record::Columns;
 use millstream_secret as secret;
-use millstream_task::{DeploymentKey, State, Topics};
+use millstream_task::{DeploymentKey, ResetTo, State, Topics};
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -339,6 +339,83 @@ async fn a_dead_letter_outlives_its_event_and_goes_when_it_is_sent() {
         assert_eq!(again, LetterCounts::default());
     }
     until("the dead letters are deleted", || letters() == 0).await;
+}
+
+#[tokio::test]
+async fn an_interrupted_redelivery_keeps_its_unsent_dead_letters() {
+    for interruption in ["reset", "reset of a retry", "delete", "new target"] {
+        let harness = Harness::new().await;
+        let host = &harness.host;
+        let api = Endpoint::start(&harness.runtime.tasks, &[400]).await;
+        let other = Endpoint::start(&harness.runtime.tasks, &[400]).await;
+        let spec = |id: &str, url: &str| rule(json!([{"id": id, "http": {"url": url}}]));
+        let deploy = async |id: &str| harness.named_rule("a", spec(id, &api.url)).await.unwrap();
+        let a = deploy("api").await;
+        let b = harness.named_rule("b", spec("api", &other.url)).await;
+        let b = b.unwrap();
+        send(&harness, 1).await;
+        let letters = || harness.values(DEAD_LETTER_TOPIC).len();
+        until("both rules give up", || letters() == 2).await;
+        let redeliver = async |key: &DeploymentKey| {
+            let stored = host.deployment(key).unwrap();
+            let answer = harness.rules.repeat(host, &stored, None, &REDELIVER).await;
+            answer.unwrap().1.sendable
+        };
+        api.is_busy_for(Some("shop"));
+        assert_eq!(redeliver(&a).await, 1);
+        until("the target is busy", || api.requests().len() > 1).await;
+        if interruption != "reset" {
+            until("the lane has passed the retry", || {
+                let mut tasks = host.deployment_status(&a).unwrap().tasks;
+                tasks.retain(|task| task.limit.is_some());
+                tasks.len() == 2 && tasks.iter().all(|task| task.committed >= task.limit)
+            })
+            .await;
+        }
+        // The other rule of the topic finishes its redelivery, and deletes what was sent.
+        assert_eq!(redeliver(&b).await, 1);
+        until("the other event arrives", || other.requests().len() == 2).await;
+        match interruption {
+            "delete" => {
+                host.delete(&a).await.unwrap();
+                deploy("api").await;
+            }
+            "new target" => {
+                deploy("new").await;
+                drained(&harness).await;
+                deploy("api").await;
+            }
+            _ => drop(host.reset(&a, ResetTo::Latest).await.unwrap()),
+        }
+        api.is_busy_for(None);
+        assert_eq!(redeliver(&a).await, 1, "{interruption}");
+        let has_arrived = || api.requests().iter().any(|one| one.status == 200);
+        until("the event arrives", has_arrived).await;
+        until("the dead letters are deleted", || letters() == 0).await;
+    }
+}
+
+#[tokio::test]
+async fn a_rule_does_not_move_away_from_its_dead_letters() {
+    for (field, value) in [
+        ("input", json!({"topic": "other"})),
+        ("dead_letter_topic", json!("other")),
+    ] {
+        let harness = Harness::new().await;
+        harness.produce("other", &["0"]).await;
+        let api = Endpoint::start(&harness.runtime.tasks, &[400]).await;
+        let mut spec = rule(json!([{"id": "api", "http": {"url": api.url}}]));
+        let key = harness.rule(spec.clone()).await.unwrap();
+        send(&harness, 1).await;
+        let letters = || harness.values(DEAD_LETTER_TOPIC).len();
+        until("the rule gives up", || letters() == 1).await;
+        spec[field] = value;
+        let refusal = harness.rule(spec.clone()).await.unwrap_err();
+        assert!(refusal.message.contains("1 of its dead"), "{refusal}");
+        repeat(&harness, &key, REDELIVER).await;
+        until("the dead letter is deleted", || letters() == 0).await;
+        harness.rule(spec).await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -214,7 +214,7 @@ impl Cursor {
         let position = lanes.start(plan, &input, stored, bounds).await?;
         let offsets = position.unwrap_or(bounds.log_start)..plan.end(partition);
         progress.update(|task| {
-            task.holds_retries |= plan.backlog.contains(&partition);
+            task.holds_retries |= plan.first_retry(partition).is_some();
             task.limit = Some(offsets.end).filter(|end| *end != NO_END);
             task.observe_end(bounds.high_watermark.min(offsets.end));
             task.commit(offsets.start);
@@ -324,7 +324,7 @@ impl Cursor {
         let plan = &self.lane.plan;
         let Some(outlet) = &self.lane.outlet else {
             // An earlier operator of this run may have stored work, too.
-            if !plan.backlog.contains(&self.partition) && !self.lane.board.is_active() {
+            if plan.first_retry(self.partition).is_none() && !self.lane.board.is_active() {
                 self.sleep().await?;
             }
             return Box::pin(self.deliver()).await;

@@ -1,9 +1,10 @@
 //! The stored progress of a deployment's lanes, and the parts that all lanes of a node share.
 
+use super::cursor::READ_BYTES_MAX;
 use super::feed::{Filters, RunningFeed};
 use super::outlet::Outlet;
 use super::store::{self, Store};
-use super::{FanOutPlan, Lane, NO_END};
+use super::{FanOutPlan, Lane, NO_END, Span};
 use crate::commit::pending::InputPosition;
 use crate::context::Context;
 use crate::deployment::pending::LaneMove;
@@ -13,7 +14,7 @@ use crate::input::tombstones::TombstoneWatch;
 use crate::{
     Bounds, Deployment, DeploymentKey, Error, Owner, Owners, RecordCount, ResetTo, TopicView,
 };
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicId, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -115,7 +116,8 @@ impl Lanes {
     }
 
     /// Returns the moves of stopped lanes to a position, or without one past the next record, in
-    /// all partitions or in one. Lanes with an end move to it.
+    /// all partitions or in one. A replay moves to its end, and a redelivery to its first dead
+    /// letter that was not sent.
     pub async fn plan_reset(
         &self,
         plan: &FanOutPlan,
@@ -132,10 +134,17 @@ impl Lanes {
                 }
                 let input = (lane.input.as_str(), partition);
                 // This also waits for the lane's last transaction.
-                let position = self.position(lane, partition).await?.map(|at| at.offset);
+                let stored = self.position(lane, partition).await?;
+                let position = stored.map(|at| at.offset);
                 let epoch = topics.bounds(partition).await?.leader_epoch;
                 let offset = match lane.end(partition) {
                     NO_END => start::moved(&self.context, input, position, to).await?,
+                    end if lane.reads_dead_letters => {
+                        // Only the reset of all partitions drops the retries.
+                        let retry = lane.first_retry(partition).filter(|_| only.is_none());
+                        let unread = self.first_unread(lane, partition, stored).await?;
+                        unread.min(retry.unwrap_or(NO_END)).min(end)
+                    }
                     end => end,
                 };
                 moves.push((self.cursor(lane, partition), offset, epoch));
@@ -149,6 +158,42 @@ impl Lanes {
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         Ok(moves)
+    }
+
+    /// Returns the offset of the first record that a cursor at `stored` has not read.
+    async fn first_unread(
+        &self,
+        lane: &Lane,
+        partition: TopicPartition,
+        stored: Option<InputPosition>,
+    ) -> Result<Offset, Error> {
+        let Some(position) = stored else {
+            return Ok(Offset::ZERO);
+        };
+        let input = Input {
+            topic: lane.input.clone(),
+            partition,
+            bytes_max: READ_BYTES_MAX,
+        };
+        let lost = input.lost_from(&self.context, position).await?;
+        Ok(lost.unwrap_or(position.offset))
+    }
+
+    /// Ends the span of each redelivery where `moves` put its cursors. The next redelivery then
+    /// counts the remaining dead letters, and sends them.
+    pub fn end_redeliveries(&self, plan: &FanOutPlan, moves: &[LaneMove], spans: &mut [Span]) {
+        for lane in plan.lanes.iter().filter(|lane| lane.reads_dead_letters) {
+            let span = spans.iter_mut().find(|span| span.lane == lane.name);
+            let Some((topic, ends)) = span.and_then(|it| it.topic.zip(it.end.as_mut())) else {
+                continue;
+            };
+            for (index, end) in (0..).zip(ends) {
+                let cursor = self.cursor(lane, TopicPartition::new(topic, PartitionIndex(index)));
+                if let Some((_, offset, _)) = moves.iter().find(|one| one.0 == cursor) {
+                    *end = *offset;
+                }
+            }
+        }
     }
 
     /// Returns the moves of the stored offsets past deleted records.
@@ -239,6 +284,21 @@ impl Lanes {
             return Ok(None);
         };
         if lane.reads_dead_letters {
+            if position.epoch < bounds.leader_epoch
+                && position.offset > bounds.log_start
+                && let Some(end) = input.lost_from(&self.context, position).await?
+            {
+                // Otherwise the new dead letters at these offsets would count as sent.
+                let message = format!(
+                    "{}: `millstream {} reset {} --partition {}:{} --to {end}` ends its redelivery there, and the next one sends the new dead letters",
+                    input.describe_loss(end..position.offset),
+                    self.key.kind.as_str(),
+                    self.key.name,
+                    input.topic,
+                    input.partition.partition
+                );
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
             // Another lane or a user can have deleted the dead letters before the log start.
             let first = bounds.log_start.min(lane.end(input.partition));
             return Ok(Some(position.offset.max(first)));

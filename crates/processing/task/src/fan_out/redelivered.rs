@@ -1,16 +1,19 @@
 //! Deletes the dead letters that lanes have sent again, if their topic has no retention.
 //!
 //! A log loses only its first records, and several deployments can share the topic. So a dead
-//! letter goes when the lanes of its target and of all earlier ones have stored a position behind
-//! them. The next start of the deployment repeats a deletion that a crash has prevented.
+//! letter goes when the redeliveries of its target and of all earlier ones have finished behind
+//! them, retries included. The next start of the deployment repeats a deletion that a crash has
+//! prevented.
 
-use super::TARGET_HEADER;
 use super::cursor::READ_BYTES_MAX;
 use super::run::RunningLane;
+use super::{TARGET_HEADER, store};
 use crate::input::Input;
 use crate::output::dead_letters::cause;
 use crate::{Error, TaskStatus};
+use millstream_record::Columns;
 use millstream_types::{Offset, TopicPartition};
+use std::collections::BTreeMap;
 
 impl RunningLane {
     /// Waits for the end of a lane that reads dead letters, and deletes those that are sent.
@@ -55,7 +58,14 @@ impl RunningLane {
     }
 
     async fn delete_sent(&self) -> Result<(), Error> {
-        let topics = &self.lanes.context.topics;
+        let lanes = &self.lanes;
+        let mut ends = Vec::new();
+        for partition in self.topic.topic_partitions() {
+            let cursor = lanes.cursor(&self.plan, partition);
+            ends.push(store::sent(&cursor, self.plan.end(partition)));
+        }
+        lanes.shared.store.write(&lanes.context, ends).await?;
+        let topics = &lanes.context.topics;
         for partition in self.topic.topic_partitions() {
             let start = topics.bounds(partition).await?.log_start;
             let end = self.first_unsent(partition, start).await?;
@@ -78,26 +88,37 @@ impl RunningLane {
             partition,
             bytes_max: READ_BYTES_MAX,
         };
+        let mut sent_to: BTreeMap<String, Offset> = BTreeMap::new();
         loop {
             let batch = input.read(&shared.context, next).await?;
             if batch.next == next || batch.damage.is_some() {
                 return Ok(next);
             }
-            let table = shared.store.read(&shared.context).await?;
-            let letters = &batch.records;
-            let position = |at: usize| {
-                let text = |name: &str| std::str::from_utf8(cause(letters, at, name)?).ok();
-                let (_, deployment) = text("millstream.deployment")?.split_once('/')?;
-                let lane = format!("{}{}", text(TARGET_HEADER)?, self.suffix());
-                let stored = table.position(&format!("{deployment}/{lane}/{partition}"))?;
-                Some(stored.offset)
-            };
-            for (at, offset) in letters.offsets.iter().enumerate() {
-                if position(at) <= Some(Offset(*offset)) {
-                    return Ok(Offset(*offset));
+            for at in 0..batch.records.len() {
+                let offset = Offset(batch.records.offsets[at]);
+                let Some(cursor) = self.cursor_of(&batch.records, at, partition) else {
+                    return Ok(offset);
+                };
+                if !sent_to.contains_key(&cursor) {
+                    let sent = shared.store.read(&shared.context).await?.sent(&cursor);
+                    let Some(sent) = sent else { return Ok(offset) };
+                    // New dead letters get the offsets of those that the partition has lost.
+                    let lost = input.lost_from(&shared.context, sent).await?;
+                    sent_to.insert(cursor.clone(), lost.unwrap_or(sent.offset));
+                }
+                if sent_to[&cursor] <= offset {
+                    return Ok(offset);
                 }
             }
             next = batch.next;
         }
+    }
+
+    /// Returns the key of the cursor that sends a dead letter again.
+    fn cursor_of(&self, letters: &Columns, at: usize, partition: TopicPartition) -> Option<String> {
+        let text = |name: &str| std::str::from_utf8(cause(letters, at, name)?).ok();
+        let (kind, deployment) = text("millstream.deployment")?.split_once('/')?;
+        let lane = format!("{}{}", text(TARGET_HEADER)?, self.suffix());
+        (kind == self.lanes.key.kind.as_str()).then(|| format!("{deployment}/{lane}/{partition}"))
     }
 }

@@ -3,9 +3,10 @@
 //! ```text
 //! "<name>/<lane>/<partition>/done"   written with the outputs; exactly once depends on it alone
 //! "<name>/<lane>/<partition>/mark"   an offset without open work before it, and maybe a session
+//! "<name>/<lane>/<partition>/sent"   end of the last redelivery that has finished, with its retries
 //! ":<session>"                       checkpoint of a feed, for each mark that names the session
 //! ```
-//! A cursor continues at the largest of the three.
+//! A cursor continues at the largest of `done`, `mark` and the checkpoint.
 
 use crate::Error;
 use crate::commit::pending::InputPosition;
@@ -65,9 +66,17 @@ pub(super) fn done(cursor: &str, offset: Offset, epoch: LeaderEpoch) -> Change {
     )
 }
 
+pub(super) fn sent(cursor: &str, end: Offset) -> Change {
+    (
+        format!("{cursor}/sent"),
+        Some(Stored::new(end, LeaderEpoch::NONE, None)),
+    )
+}
+
 /// Returns the changes that move a stopped cursor, also backwards.
-pub(super) fn reset(cursor: &str, offset: Offset, epoch: LeaderEpoch) -> [Change; 2] {
+pub(super) fn reset(cursor: &str, offset: Offset, epoch: LeaderEpoch) -> [Change; 3] {
     [
+        (format!("{cursor}/sent"), None),
         done(cursor, offset, epoch),
         mark(cursor, offset, epoch, None),
     ]
@@ -194,6 +203,15 @@ impl Table {
         let all = [done, mark, checkpoint].into_iter().flatten();
         let (offset, epoch) = all.map(|stored| (stored.offset, stored.epoch)).max()?;
         Some(InputPosition { offset, epoch })
+    }
+
+    /// Returns the position before which a cursor has sent its dead letters again. Its own position
+    /// does not prove that, because it passes records that wait for a retry.
+    pub fn sent(&self, cursor: &str) -> Option<InputPosition> {
+        let sent = self.values.get(&format!("{cursor}/sent"))?;
+        let mut position = self.position(cursor)?;
+        position.offset = position.offset.min(sent.offset);
+        Some(position)
     }
 
     pub fn tombstones(&self, cursor: &str) -> Option<TombstoneWatch> {

@@ -278,9 +278,9 @@ impl Host {
         let invalid = |why: String| Error::new(ErrorKind::Invalid, format!("{:?} {why}", key.name));
         let work = self.kind(key.kind)?.work(&current).await?;
         let command = to.map_or_else(|| Command::Skip(topic.to_owned(), index), |_| Command::Move);
-        if let Work::FanOut(plan) = &work {
-            let moves = entry.lanes.plan_reset(plan, Some((topic, index)), to);
-            let steps = async { Ok(vec![Action::MoveLanes(moves.await?)]) };
+        if matches!(work, Work::FanOut(_)) {
+            let moves = self.plan_lane_reset(&entry, Some((topic, index)), to);
+            let steps = async { Ok(vec![moves.await?]) };
             return self.run_command(&current, command, steps).await;
         }
         let find = |inputs: &[TopicView], names: &[String]| {
@@ -380,10 +380,10 @@ impl Host {
                 Some(start::reset(&context, &inputs, to).await?)
             }
             Work::Source(_) if to == ResetTo::Earliest => None,
-            Work::FanOut(plan) => {
+            Work::FanOut(_) => {
                 let reset = async {
-                    let moves = entry.lanes.plan_reset(&plan, None, Some(to)).await?;
-                    Ok(vec![Action::MoveLanes(moves), Action::ForgetState])
+                    let moves = self.plan_lane_reset(&entry, None, Some(to)).await?;
+                    Ok(vec![moves, Action::ForgetState])
                 };
                 return self.run_command(&current, Command::Reset, reset).await;
             }
@@ -418,6 +418,30 @@ impl Host {
             Ok(steps)
         })
         .await
+    }
+
+    /// Returns the step that resets stopped lanes, and ends their redeliveries. If the step is never
+    /// stored, these keep their positions and retries, so no dead letter is passed.
+    async fn plan_lane_reset(
+        &self,
+        entry: &Entry,
+        only: Option<(&str, i32)>,
+        to: Option<ResetTo>,
+    ) -> Result<Action, Error> {
+        let stored = self.existing(&entry.key)?;
+        let kind = self.kind(entry.key.kind)?;
+        // A plan from before the stop lacks the retries that were stored since.
+        let Work::FanOut(plan) = kind.work(&stored).await? else {
+            let message = format!("{:?} has no lanes to reset", entry.key.name);
+            return Err(Error::new(ErrorKind::Internal, message));
+        };
+        let moves = entry.lanes.plan_reset(&plan, only, to).await?;
+        let mut next = stored.clone();
+        entry.lanes.end_redeliveries(&plan, &moves, &mut next.spans);
+        if next.spans != stored.spans {
+            self.store_as_owner(entry, Some(next)).await?;
+        }
+        Ok(Action::MoveLanes(moves))
     }
 
     /// Stops a source, replaces the stored position of each of its tasks by the result of `edit`,
