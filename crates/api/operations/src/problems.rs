@@ -134,7 +134,7 @@ kinds! {
     RowsDiffer "rows_differ" Warning "`millstream verify NAME` names the keys, and `--repair` writes them again",
     LakeTable "lake_table" Warning "`millstream lake status` shows the error and all warnings, each with its remedy",
     LogRetained "log_retained" Warning "resume the connector or let it catch up, and end the oldest open transaction of the database; `millstream connector describe` has the details",
-    DeadLetters "dead_letters" Warning "find the cause in the headers of a topic's records, or in the logs of a queue's workers; remove it, and run `millstream topic resend` or `queue redrive`, or drop them with `topic empty` or `queue purge`",
+    DeadLetters "dead_letters" Warning "find the cause in the headers of a topic's records, or in the logs of a queue's workers; remove it, and run `millstream topic resend` (every reader of their origin then gets the records again), `rule redeliver` or `queue redrive`, or drop them with `topic empty --yes` or `queue purge --yes`",
     DeadLettersExpiring "dead_letters_expiring" Warning "send them again with `millstream topic resend` or `queue redrive`, or raise the retention with `topic alter` or `queue alter`",
     RecordsHeld "records_held" Warning "resume or repair it, or delete it if it is not needed; the topic option retention.hold.ms gives it more time",
     HoldEnded "hold_ended" Warning "resume it, and if it then stops for lost records, `accept-loss` goes on with its state; or delete it. This problem ends with the next check of retention, by default within five minutes",

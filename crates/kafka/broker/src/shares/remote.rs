@@ -92,7 +92,7 @@ impl Registry {
         let bytes_max = self.dead_letter_bytes_max();
         if origin_of(name).is_some() && log.size() >= bytes_max {
             let message = format!(
-                "topic {name:?} has reached group.share.dead.letters.max.bytes={bytes_max}: send its dead letters again with `millstream topic resend {name} --all`, and run `millstream topic empty {name}`"
+                "topic {name:?} has reached group.share.dead.letters.max.bytes={bytes_max}: send its dead letters again with `millstream topic resend {name} --all`, and run `millstream topic empty {name} --yes`"
             );
             return Err(Failure::new(ResponseError::UnknownServerError, message));
         }

@@ -3,11 +3,13 @@
 use super::calls::deploy;
 use super::{Node, key, until};
 use millstream_runtime::Tasks;
-use millstream_task::State;
 use millstream_task::object::Finding;
+use millstream_task::{State, Step, Wait};
+use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -74,6 +76,16 @@ async fn the_error_policy_applies_to_each_item_of_a_page() {
                 assert_eq!(node.values("out"), [""; 0]);
                 continue;
             }
+            if policy == "dead-letter" && !has_schema {
+                // The dead letter would be the only copy of the item, and is too large as well.
+                let error = || status()?.error;
+                let is_blocked = || error().is_some_and(|it| it.message.contains("no other topic"));
+                until("the source waits", is_blocked).await;
+                assert_eq!(node.values("dead"), [""; 0]);
+                node.topics.set_append_bytes_max(2 * BYTES_MAX);
+                until("no item is lost", || node.values("out").len() == 4).await;
+                continue;
+            }
             until("both pages are out", || node.values("out").len() >= 3).await;
             let prefix = if has_schema { "\0\0\0\0\x01" } else { "" };
             let expected = [1, 2, 3].map(|item| format!("{prefix}{item}"));
@@ -100,8 +112,23 @@ async fn a_source_whose_timer_fails_is_a_problem_until_it_goes_on() {
         problem().is_some_and(|it| it.text.contains("is retrying: its timer has failed"))
     })
     .await;
+    let wait = |seconds: u64| Wait {
+        steps: vec![Step {
+            key: key("f"),
+            name: Some("function/f".to_owned()),
+            reads: Vec::new(),
+            writes: vec!["out".to_owned()],
+        }],
+        keys: [key("f")].into(),
+        topics: Vec::new(),
+        timeout: Duration::from_secs(seconds),
+        is_lenient: false,
+    };
+    let refusal = node.host.wait(&wait(1)).await.unwrap_err();
+    assert_eq!(refusal.kind, ErrorKind::Timeout);
     pages.lock()[1] = json!([2]);
     until("it goes on", || node.values("out") == ["1", "2"]).await;
     assert_eq!(problem(), None);
+    node.host.wait(&wait(60)).await.unwrap();
     assert_eq!(node.values("dead"), [""; 0]);
 }

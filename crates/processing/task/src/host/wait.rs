@@ -305,6 +305,9 @@ impl<'a> Waiter<'a> {
         let left = self.left_of_inputs((step, status), &inputs, ends).await;
         if left.is_none() && self.reader.is_none() && !self.is_in_run {
             verdict::check_copies(step, status)?;
+            if !self.is_lenient {
+                return Ok(verdict::left_of_timers(status));
+            }
         }
         Ok(left)
     }

@@ -1,5 +1,6 @@
 //! Writes dead letters. If the topic refuses one, it is written again without its largest parts, so
-//! that none is lost.
+//! that none is lost. That needs a topic which still has the record, so the task of a source waits
+//! instead.
 //!
 //! A dead-letter topic that a task creates has no retention. A limit of bytes stops its writers
 //! instead, until its dead letters are sent again or deleted.
@@ -48,6 +49,8 @@ pub(crate) struct DeadLetterTopic<'a> {
     /// Unset for a task that sends the dead letters of this topic again. It must not wait for
     /// room, because only its end makes some.
     pub is_limited: bool,
+    /// Set if an input topic has the records. Otherwise a dead letter is the only copy.
+    pub has_origin: bool,
 }
 
 /// Returns the options of a new dead-letter topic, which keeps its records whatever the node's
@@ -56,6 +59,8 @@ pub(crate) struct DeadLetterTopic<'a> {
 pub fn dead_letter_options() -> BTreeMap<String, String> {
     let options = [
         ("cleanup.policy", "delete"),
+        // A record often fails because it is too large for its output.
+        ("max.message.bytes", "33554432"),
         ("retention.bytes", "-1"),
         ("retention.ms", "-1"),
         ("segment.bytes", "67108864"),
@@ -86,7 +91,7 @@ pub(crate) async fn check_room(context: &Context, name: &str) -> Result<(), Erro
         return Ok(());
     }
     let message = format!(
-        "the dead-letter topic {name:?} is full: it has {bytes} bytes, and task.dead.letters.bytes is {bytes_max}; send its dead letters again with `millstream topic resend {name} --all` (those of a rule with `rule redeliver`), or drop them with `millstream topic empty {name}`, and the task continues automatically"
+        "the dead-letter topic {name:?} is full: it has {bytes} bytes, and task.dead.letters.bytes is {bytes_max}; send its dead letters again with `millstream topic resend {name} --all` (those of a rule with `rule redeliver`), or drop them with `millstream topic empty {name} --yes`, and the task continues automatically"
     );
     Err(Error::new(ErrorKind::Unavailable, message))
 }
@@ -95,7 +100,7 @@ pub(crate) async fn check_room(context: &Context, name: &str) -> Result<(), Erro
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Omitted {
     /// Nothing. A dead letter without a key gets its origin as the key, because compacted topics
-    /// require one.
+    /// require one. Its error is truncated, because it may quote the value.
     Nothing,
     Value,
     /// Key, value, and every header outside of `CAUSE_HEADERS`.
@@ -103,9 +108,9 @@ enum Omitted {
 }
 
 impl Writer<'_> {
-    /// Writes dead letters. If the topic refuses one, it is written again without its value, and
-    /// then with only its reason and origin. If the topic was deleted, it is created again. If the
-    /// topic is full or accepts nothing, the task retries and its status shows the error.
+    /// Writes dead letters. If the topic refuses one that has an origin, it is written again without
+    /// its value, and then with only its reason and origin. If the topic was deleted, it is created
+    /// again. If the topic is full or still refuses one, the task retries and shows the error.
     pub async fn write_dead_letters(
         &self,
         topic: DeadLetterTopic<'_>,
@@ -168,6 +173,9 @@ impl Writer<'_> {
             if refused.is_empty() {
                 return Ok(None);
             }
+            if omitted != Omitted::Nothing && !topic.has_origin {
+                break;
+            }
             let mut shorter = Columns::default();
             refused.iter().for_each(|(at, _)| {
                 push_without(&mut shorter, dead_letters, *at as usize, omitted)
@@ -183,8 +191,13 @@ impl Writer<'_> {
         let Some((_, message)) = refused.first() else {
             return Ok(None);
         };
+        let letter = if topic.has_origin {
+            "even a dead letter without the record"
+        } else {
+            "a dead letter whose record no other topic has"
+        };
         let message = format!(
-            "the dead-letter topic {name:?} rejects even a dead letter without the record: {message}; correct the topic's options (max.message.bytes), and the task continues automatically"
+            "the dead-letter topic {name:?} rejects {letter}: {message}; correct its options, as with `millstream topic alter {name} --config max.message.bytes=BYTES`, and the task continues automatically"
         );
         let mut unwritten = Columns::default();
         refused
@@ -229,12 +242,23 @@ fn push_without(shorter: &mut Columns, dead_letters: &Columns, at: usize, omitte
     let key = key
         .filter(|_| omitted != Omitted::AllButCauseHeaders)
         .unwrap_or(origin.as_bytes());
+    // An error message may quote the value that was too large.
+    let short = |(name, value)| {
+        (
+            name,
+            if name == ERROR {
+                Option::map(value, truncate)
+            } else {
+                value
+            },
+        )
+    };
     if omitted == Omitted::Nothing {
         return shorter.push(
             dead_letters.timestamps[at],
             Some(key),
             value,
-            dead_letters.headers.get(at),
+            dead_letters.headers.get(at).map(short),
         );
     }
     let bytes = value.map_or(0, <[u8]>::len).to_string();
@@ -249,17 +273,6 @@ fn push_without(shorter: &mut Columns, dead_letters: &Columns, at: usize, omitte
     ];
     let value = value.map(|_| &b""[..]);
     if omitted == Omitted::Value {
-        // An error message may quote the value that was too large.
-        let short = |(name, value)| {
-            (
-                name,
-                if name == ERROR {
-                    Option::map(value, truncate)
-                } else {
-                    value
-                },
-            )
-        };
         return shorter.push(
             dead_letters.timestamps[at],
             Some(key),

@@ -314,9 +314,22 @@ impl TaskHandle {
         Ok(refused.into_iter().map(failure).collect())
     }
 
-    /// Counts and logs failed records after which the task continues, and writes their dead
-    /// letters.
+    /// Writes the dead letters of failed records after which the task continues, and counts and
+    /// logs them. The write comes first, because the task repeats a batch whose write has failed.
     pub async fn skip_failures(&self, input: &Columns, decision: &Decision) -> Result<(), Halt> {
+        if !decision.dead_letters.is_empty() {
+            let name = self.job.dead_letter_topic.as_deref();
+            let topic = DeadLetterTopic {
+                name,
+                partitions: self.job.partitions,
+                keyless_partition: self.input.partition.partition.0,
+                is_limited: name != Some(self.input.topic.as_str()),
+                has_origin: !self.input.topic.is_empty(),
+            };
+            self.writer()
+                .write_dead_letters(topic, &decision.dead_letters)
+                .await?;
+        }
         if decision.failed > 0 {
             self.job.instruments.records_failed.add(decision.failed);
             self.progress
@@ -329,20 +342,7 @@ impl TaskHandle {
                 self.job.context.runtime.clock.now(),
             );
         }
-        if decision.dead_letters.is_empty() {
-            return Ok(());
-        }
-        let keyless_partition = self.input.partition.partition.0;
-        let name = self.job.dead_letter_topic.as_deref();
-        let topic = DeadLetterTopic {
-            name,
-            partitions: self.job.partitions,
-            keyless_partition,
-            is_limited: name != Some(self.input.topic.as_str()),
-        };
-        self.writer()
-            .write_dead_letters(topic, &decision.dead_letters)
-            .await
+        Ok(())
     }
 
     fn explain(&self, input: &Columns, failure: &Failure, others: u64) -> String {

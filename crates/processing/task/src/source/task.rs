@@ -506,6 +506,10 @@ impl SourceTask {
         let Some(first) = failures.first() else {
             return Ok(());
         };
+        if self.job.plan.policy == ErrorPolicy::DeadLetter {
+            // Before the count, because the source repeats a batch whose write has failed.
+            self.write_dead_letters(failures).await?;
+        }
         let failed = failures.len() as u64;
         self.job.instruments.records_failed.add(failed);
         self.progress
@@ -525,7 +529,7 @@ impl SourceTask {
             }
             ErrorPolicy::DeadLetter => {
                 self.log(first, failed, "went to the dead-letter topic");
-                self.write_dead_letters(failures).await
+                Ok(())
             }
         }
     }
@@ -573,6 +577,7 @@ impl SourceTask {
             partitions: *partitions,
             keyless_partition: self.batches,
             is_limited: true,
+            has_origin: false,
         };
         self.writer().write_dead_letters(topic, &dead_letters).await
     }

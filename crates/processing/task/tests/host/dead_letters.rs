@@ -160,8 +160,11 @@ async fn a_full_dead_letter_topic_blocks_the_task_until_it_has_room() {
         let error = state(&host, &key(), State::Retrying).await.error.unwrap();
         assert!(error.message.contains("\"dead\" is full"), "{error:?}");
         assert_eq!(node.values("dead", 0), ["bad1"]);
+        tokio::time::sleep(std::time::Duration::from_secs(30)).await;
         node.topics.delete_before("dead", 0, Offset(1));
         all_done(&node, 2).await;
+        let counts = host.deployment_status(&key()).unwrap().counts;
+        assert_eq!((counts.records_failed, counts.dead_letters), (2, 2));
         assert_eq!(node.values("dead", 0), ["bad2"]);
     }
 }

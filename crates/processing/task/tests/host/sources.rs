@@ -102,7 +102,7 @@ impl SourceReader for Counting {
         let mut output = SourceOutput::default();
         for number in self.next..self.end.min(self.next + 2) {
             if self.broken == Some(number) {
-                let raw = Bytes::from(number.to_string());
+                let raw = Bytes::from(number.to_string().repeat(number as usize));
                 batch.failures.push(SourceFailure {
                     place: format!("number {number}"),
                     message: "it is broken".into(),
@@ -313,6 +313,22 @@ async fn invalid_input_becomes_a_dead_letter_with_its_location() {
         .find(|(name, _)| *name == "millstream.source.place")
         .unwrap();
     assert_eq!(place.1, Some(&b"number 1"[..]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_waits_until_its_dead_letter_fits_whole() {
+    let node = Node::new();
+    node.topics.set_append_bytes_max(1000);
+    let host = start(&node, &Arc::new(Numbers::default()));
+    let spec = json!({"end": 401, "broken": 400, "policy": "dead-letter"});
+    host.deploy(connector(), spec).await.unwrap();
+    let status = state(&host, &connector(), State::Retrying).await;
+    let error = status.error.unwrap();
+    assert!(error.message.contains("no other topic has"), "{error:?}");
+    assert_eq!(status.counts.records_failed, 0);
+    node.topics.set_append_bytes_max(10_000);
+    state(&host, &connector(), State::Finished).await;
+    assert_eq!(node.values("dead", 0), ["400".repeat(400)]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,9 @@
 
 use super::Step;
 use crate::script::split_stack;
-use crate::{Deployment, DeploymentState, DeploymentStatus, Error, Phase, State, TaskStatus};
+use crate::{
+    Deployment, DeploymentKind, DeploymentState, DeploymentStatus, Error, Phase, State, TaskStatus,
+};
 use millstream_types::{ErrorKind, Offset};
 use std::collections::BTreeMap;
 
@@ -80,6 +82,21 @@ pub(super) fn left(status: &DeploymentStatus, inputs: &[(&str, &[Offset])]) -> O
         Some(error) => format!("{left}, and retries: {}", error.message),
         None => left,
     })
+}
+
+/// Describes why a polling function is behind its API: its timer fails, or has not run yet.
+pub(super) fn left_of_timers(status: &DeploymentStatus) -> Option<String> {
+    if status.key.kind != DeploymentKind::Function {
+        return None;
+    }
+    let timers = status.tasks.iter().find(|task| task.task == "timers")?;
+    let is_source = status.inputs.is_empty();
+    if timers.state == State::Retrying || is_source && status.state == State::Retrying {
+        let cause = status.error.as_ref().map_or("", |it| it.message.as_str());
+        return Some(format!("is retrying: {cause}"));
+    }
+    let is_starting = is_source && !timers.caught_up && timers.counts.records_out == 0;
+    is_starting.then(|| "has not finished its first timer".to_owned())
 }
 
 /// Returns whether the event time of a step has yet to follow these ends of an input, or the
