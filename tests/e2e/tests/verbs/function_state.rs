@@ -66,11 +66,7 @@ fn old_records(shell: &Shell<'_>) {
     for topic in ["found", "copied", "selected", "failed", "answers"] {
         let described = shell.rows(&["topic", "describe", topic]).remove(0);
         let is_kept = described["configs"]["retention.ms"] == "-1";
-        assert_eq!(
-            is_kept,
-            !["failed", "answers"].contains(&topic),
-            "{described}"
-        );
+        assert_eq!(is_kept, topic != "answers", "{described}");
     }
 }
 
