@@ -73,10 +73,11 @@ impl Limits {
 pub(crate) const TICK: Duration = Duration::from_millis(10);
 /// Time without a call after which an instance ends.
 pub(crate) const REST_MAX: Duration = Duration::from_secs(60);
-/// Stack size of a guest.
-pub(crate) const GUEST_STACK_BYTES: usize = 1 << 20;
+/// Stack size of a guest. The engine of scripts must reach its own limit first, which a script can
+/// catch; the size of compiled frames changes with the version of Wasmtime.
+pub(crate) const GUEST_STACK_BYTES: usize = 2 << 20;
 /// Stack size of a call into a guest, including the host functions it calls.
-pub(crate) const CALL_STACK_BYTES: usize = 2 << 20;
+pub(crate) const CALL_STACK_BYTES: usize = 3 << 20;
 /// Maximum size of strings and lists that one host call can transfer.
 pub(crate) const HOSTCALL_BYTES: usize = 256 << 20;
 /// Size and number of records above which the output of a batch delays the function's next call
