@@ -214,7 +214,8 @@ async fn rows_are_committed_only_after_their_dead_letters() {
         .fail_next(Operation::Append, 10_000, ErrorKind::Unavailable);
     rig.host.resume(&key()).await.unwrap();
     until("the dead letter waits", || {
-        rig.status().counts.records_failed == 1
+        let error = rig.status().error;
+        error.is_some_and(|it| it.message.contains("could not write to"))
     })
     .await;
     assert!(rig.host.stop().await);

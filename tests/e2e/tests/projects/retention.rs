@@ -103,9 +103,12 @@ fn unread_records_stay_until_a_limit() {
 
 #[test]
 fn a_new_declared_topic_keeps_the_rows_of_a_file() {
-    let node = Node::start(&SETTINGS);
+    let files = tempfile::tempdir().unwrap();
+    let path = files.path().join("rows.csv");
+    std::fs::write(&path, "n\n1\n").unwrap();
+    let allowed = format!("connector.folders={}", files.path().display());
+    let node = Node::start(&[&SETTINGS[..], &[allowed.as_str()]].concat());
     let folder = empty(&node);
-    let path = folder.write("rows.csv", "n\n1\n").path.join("rows.csv");
     run(&folder, "topic create existing");
     let mut tables = String::new();
     let topics = [

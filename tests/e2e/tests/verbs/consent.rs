@@ -90,7 +90,7 @@ fn each_deleting_command_names_its_harm_and_asks() {
     }
     for line in [
         "topic create kept -c cleanup.policy=compact -c retention.ms=-1",
-        "rule create reader --topic kept --to-topic copies",
+        r#"rule create reader --topic kept --pattern {"n":[1]} --to-topic copies"#,
     ] {
         node.ok(&Vec::from_iter(line.split(' ')));
     }

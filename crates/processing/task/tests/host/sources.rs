@@ -320,7 +320,7 @@ async fn a_source_waits_until_its_dead_letter_fits_whole() {
     let node = Node::new();
     node.topics.set_append_bytes_max(1000);
     let host = start(&node, &Arc::new(Numbers::default()));
-    let spec = json!({"end": 401, "broken": 400, "policy": "dead-letter"});
+    let spec = json!({"end": 402, "broken": 400, "policy": "dead-letter"});
     host.deploy(connector(), spec).await.unwrap();
     let status = state(&host, &connector(), State::Retrying).await;
     let error = status.error.unwrap();
@@ -329,6 +329,7 @@ async fn a_source_waits_until_its_dead_letter_fits_whole() {
     node.topics.set_append_bytes_max(10_000);
     state(&host, &connector(), State::Finished).await;
     assert_eq!(node.values("dead", 0), ["400".repeat(400)]);
+    assert_eq!(node.values("numbers", 0).len(), 401);
 }
 
 #[tokio::test(start_paused = true)]
