@@ -52,15 +52,26 @@ pub fn check_queue(types: ConnectorTypes, queue: &mut dyn Queue) {
     queue.send(&[&"x".repeat(APPEND_BYTES_MAX + 1), "5"]);
     let message = process.until_error(State::Failed);
     assert!(message.contains("rejected it"), "{message}");
+    // A dead letter is the only copy of its message, so it is written whole or not at all.
     deploy(&process, queue, "dead-letter");
+    let message = process.until_error(State::Retrying);
+    assert!(message.contains("no other topic has"), "{message}");
+    deploy(&process, queue, "skip");
+    process.until("the message is skipped", || {
+        (process.status()).is_some_and(|status| status.counts.records_failed > 0)
+    });
     assert_values(&process, &["1", "2", "3", "4", "5"]);
+    deploy(&process, queue, "dead-letter");
+    let append_to = |name| Operation::AppendTo(topics.topic(name).unwrap().id);
+    topics.fail_next(append_to(TOPIC), 10_000, ErrorKind::Invalid);
+    queue.send(&["refused"]);
     process.until("a dead letter", || {
         topics.records(DEAD_LETTERS, 0).len() == 1
     });
+    topics.clear_faults();
 
     // A kill between a refusal and its dead letter loses nothing. The source can store its position
     // at any time, and that append must not take the refusal.
-    let append_to = |name| Operation::AppendTo(topics.topic(name).unwrap().id);
     topics.fail_next(append_to(TOPIC), 10_000, ErrorKind::Invalid);
     topics.fail_next(append_to(DEAD_LETTERS), 10_000, ErrorKind::Unavailable);
     queue.send(&["6"]);
