@@ -1,4 +1,4 @@
-//! What waits for the disk, and what a power failure or a failed sync can take back.
+//! Tests that acknowledgements and reads wait for the sync, under power failures and failed syncs.
 
 use crate::node::{Node, TOPIC, UNSYNCED, add_topic, batch, image, sequenced, values};
 use futures::FutureExt;
