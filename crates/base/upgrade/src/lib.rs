@@ -19,5 +19,7 @@ pub const LEVEL_OF_LAYOUTS: i16 = 3;
 pub const LEVEL_OF_SYNCS: i16 = 4;
 /// From this level on, nothing expires or opens unless someone asks for it.
 pub const LEVEL_OF_SAFE_DEFAULTS: i16 = 5;
+/// From this level on, the maker of a table declares its key, and stored SQL can have [`Meaning::TABLES`].
+pub const LEVEL_OF_TABLES: i16 = 6;
 /// Highest level that this version supports, and the level of a new cluster.
-pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_SAFE_DEFAULTS;
+pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_TABLES;

@@ -10,8 +10,20 @@ pub struct Meaning(pub u16);
 impl Meaning {
     /// The meaning that SQL has in release 0.4.
     pub const FIRST: Self = Self(1);
+    /// The name of a table means its current rows, and a step that keeps the key writes a table.
+    pub const TABLES: Self = Self(2);
     /// The meaning of a new statement.
-    pub const CURRENT: Self = Self::FIRST;
+    pub const CURRENT: Self = Self::TABLES;
+
+    /// Returns the newest meaning that all nodes of a cluster at this feature level can run.
+    #[must_use]
+    pub fn at_level(level: i16) -> Self {
+        if level >= crate::LEVEL_OF_TABLES {
+            Self::TABLES
+        } else {
+            Self::FIRST
+        }
+    }
 
     #[must_use]
     pub fn is_first(&self) -> bool {
