@@ -86,7 +86,8 @@ impl<'a> Schemas<'a> {
             .collect()
     }
 
-    /// Registers the schemas of a topic's keys, if the table has a key, and of its values.
+    /// Registers the schemas of a topic's keys, if the table has a key, and of its values. A topic of
+    /// rows with a key becomes a table.
     ///
     /// # Errors
     /// `Invalid` if the registry refuses a schema.
@@ -106,7 +107,11 @@ impl<'a> Schemas<'a> {
                 OperatorError::new(error.kind, message)
             })?;
         }
-        Ok(())
+        let key = match self.format {
+            Format::Row => Vec::from_iter(self.table.key_columns().map(|it| it.name.clone())),
+            Format::Debezium => Vec::new(),
+        };
+        context.handle.declare_key(topic, &key).await
     }
 
     fn key(&self) -> String {

@@ -38,7 +38,7 @@ impl CatalogChange {
     ) -> TopicId {
         let bytes = runtime.random.next_u128().to_be_bytes();
         let id = TopicId(uuid::Builder::from_random_bytes(bytes).into_uuid());
-        let configs = configs.clone().into_iter();
+        let configs = millstream_metadata::tables::storable(&self.quorum.image(), configs);
         self.push(Create {
             name: name.to_owned(),
             id,
@@ -47,7 +47,7 @@ impl CatalogChange {
                 replication_factor: AUTOMATIC,
                 draw: runtime.random.next_u64(),
             },
-            configs: configs.map(|(name, value)| (name, Some(value))).collect(),
+            configs,
             validate_only: false,
         });
         id

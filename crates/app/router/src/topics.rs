@@ -14,6 +14,8 @@ use crate::report::partitions_of;
 use crate::{Failure, Router, retention};
 use async_trait::async_trait;
 use millstream_metadata::beginnings::SetBeginnings;
+use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
+use millstream_metadata::features::LEVEL_OF_TABLES;
 use millstream_metadata::topics::{
     Create, Created, Delete, Ensure, EnsureWithin, Layout, Renew, TopicRef,
 };
@@ -27,7 +29,8 @@ use millstream_task::{
     TopicView, Topics, check_not_internal,
 };
 use millstream_types::{
-    Beginning, ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
+    Beginning, ErrorKind, LeaderEpoch, Offset, PRIMARY_KEY, PartitionIndex, TimestampMs, TopicId,
+    TopicPartition, primary_key_option,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -107,10 +110,7 @@ impl Router {
                 replication_factor,
                 draw: self.runtime.random.next_u64(),
             },
-            configs: configs
-                .iter()
-                .map(|(name, value)| (name.clone(), Some(value.clone())))
-                .collect(),
+            configs: millstream_metadata::tables::storable(&self.quorum.image(), configs),
             validate_only: false,
         }
     }
@@ -241,6 +241,31 @@ impl Topics for Router {
         let id = create.id;
         self.await_own(name, id, self.quorum.ask(Renew(create)).await)
             .await
+    }
+
+    async fn declare_key(&self, name: &str, columns: &[String]) -> Result<(), Error> {
+        let image = self.quorum.image();
+        let topic = image.topic_named(name);
+        let differing = topic.filter(|it| it.config.primary_key != columns);
+        let (Some(topic), true) = (differing, image.feature_level() >= LEVEL_OF_TABLES) else {
+            return Ok(());
+        };
+        let operation = match columns {
+            [] => Operation::Delete,
+            _ => Operation::Set(primary_key_option(columns)),
+        };
+        let request = IncrementalAlter {
+            resource: Resource::Topic(TopicRef::Id(topic.id)),
+            changes: vec![Alter {
+                name: PRIMARY_KEY.to_owned(),
+                operation,
+            }],
+            validate_only: false,
+        };
+        let altered = self.quorum.ask(request).await;
+        altered.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        self.wait_for_config(name).await;
+        Ok(())
     }
 
     async fn delete(&self, topic: &TopicView) -> Result<(), Error> {

@@ -6,6 +6,7 @@ mod definition;
 mod group;
 mod listener;
 mod offset_reset;
+mod primary_key;
 mod topic;
 
 pub use broker::{BROKER_CONFIGS, BROKER_THROTTLES};
@@ -13,6 +14,7 @@ pub use definition::{ConfigDef, ConfigError, ConfigType};
 pub use group::GROUP_CONFIGS;
 pub use listener::{LISTENER_PREFIX, ListenerOption, TLS_CONFIGS};
 pub use offset_reset::{InvalidOffsetReset, OffsetReset};
+pub use primary_key::{PRIMARY_KEY, primary_key_columns, primary_key_option};
 pub use topic::{
     ADMIN_OPTIONS, LAKE_ENABLE, LAKE_GLUE_DATABASE, PRODUCE_FUNCTION, SQL_TABLE, TOPIC_CONFIGS,
     TopicConfig,

@@ -8,6 +8,7 @@
 mod meaning;
 pub mod spec;
 pub mod state;
+pub mod table;
 
 pub use meaning::Meaning;
 

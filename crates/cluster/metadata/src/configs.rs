@@ -234,6 +234,13 @@ pub fn check_topic(
             "retention.from.arrival can't be set until all nodes run this version; finish the upgrade first",
         );
     }
+    if overrides.contains_key(millstream_types::PRIMARY_KEY)
+        && image.feature_level() < crate::features::LEVEL_OF_TABLES
+    {
+        return refuse(
+            "primary.key can't be set until all nodes run this version; finish the upgrade first",
+        );
+    }
     if config.remote_storage_enable && config.compact {
         return refuse(
             "remote.storage.enable can't be true for a compacted topic, which stays on the disks; the backup or lake.enable=true keeps a copy of it in the object store",

@@ -4,11 +4,11 @@
 //! only when [`Image::feature_level`] has reached that level. Until then a node writes what the
 //! earlier release writes, so that it can go back to that release.
 
-use crate::{Decision, Error, Image, Record, cold_retention, deployments};
+use crate::{Decision, Error, Image, Record, cold_retention, deployments, tables};
 use millstream_types::{BrokerEpoch, BrokerId};
 
 pub use millstream_upgrade::{
-    LEVEL_OF_0_4, LEVEL_OF_SAFE_DEFAULTS, LEVEL_OF_SYNCS, LEVEL_SUPPORTED,
+    LEVEL_OF_0_4, LEVEL_OF_SAFE_DEFAULTS, LEVEL_OF_SYNCS, LEVEL_OF_TABLES, LEVEL_SUPPORTED,
 };
 
 /// Most bytes of converted objects in the entry that raises the level, which must fit one call to a
@@ -31,6 +31,9 @@ pub fn raise(image: &Image, upgraded: &[(BrokerId, BrokerEpoch)]) -> Decision<bo
     });
     let mut records = cold_retention::keep_present(image);
     records.extend(level);
+    if image.feature_level() < LEVEL_OF_TABLES {
+        records.extend(tables::declare_earlier(image, image.topics()));
+    }
     let mut bytes = 0;
     for stored in image.deployment_records() {
         let Some(next) = deployments::converted(&stored) else {

@@ -48,6 +48,7 @@ mod replication;
 pub mod restore;
 pub mod schemas;
 pub mod scram;
+pub mod tables;
 #[cfg(test)]
 mod tests;
 pub mod throttles;

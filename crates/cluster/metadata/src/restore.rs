@@ -1,7 +1,7 @@
 //! The metadata in a checkpoint, and its restore into another cluster.
 
 use crate::topics::{self, Recover};
-use crate::{Decision, Error, Image, Record, deployments, features, owners};
+use crate::{Decision, Error, Image, Record, deployments, features, owners, tables};
 use millstream_types::internal_topics::is_internal;
 use millstream_types::{BrokerEpoch, BrokerId, Offset, ProducerId, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
@@ -114,6 +114,11 @@ pub(crate) fn begin(image: &Image, request: &Begin) -> Result<Decision<()>, Erro
         created.extend(history.cloned());
         next.replay_all(&created)?;
         records.extend(created);
+    }
+    if image.feature_level() >= features::LEVEL_OF_TABLES {
+        let restored = request.topics.iter();
+        let restored = restored.filter_map(|it| next.topic(it.create.id));
+        records.extend(tables::declare_earlier(&next, restored));
     }
     records.extend(owners::replace_fenced(&next));
     Ok(Decision::new(records, ()))

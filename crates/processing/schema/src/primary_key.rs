@@ -1,15 +1,34 @@
-//! The primary key of a table that SQL has created, which is a keyword of its topic's JSON Schema.
+//! The primary key of a table. A *table* is a topic whose maker has declared a key, in the topic's
+//! option `primary.key`. So the declaration ends with the topic, and no copy of a schema carries it.
 
 use crate::text::Json;
 use crate::{Error, SchemaLookup, SchemaType, value_subject};
+use millstream_types::{SQL_TABLE, primary_key_columns};
 use serde_json::Value;
 
-/// Keyword with the columns of the key. The list is empty for a table without a key.
+/// Keyword with the columns of the key in a `CREATE TABLE`. The list is empty without a key.
 pub const PRIMARY_KEY: &str = "millstream.primaryKey";
 
-/// Returns the columns of a topic's primary key, or none.
+/// Returns the columns of a table's primary key, and none for any other topic.
 #[must_use]
 pub fn primary_key(topic: &str, schemas: &dyn SchemaLookup) -> Vec<String> {
+    let Some(options) = schemas.topic_options(topic) else {
+        return key_in_schema(topic, schemas);
+    };
+    match options.get(millstream_types::PRIMARY_KEY) {
+        Some(option) => primary_key_columns(option),
+        // A cluster can store the option only when all its nodes know it.
+        None if options.get(SQL_TABLE).is_some_and(|it| it == "true") => {
+            key_in_schema(topic, schemas)
+        }
+        None => Vec::new(),
+    }
+}
+
+/// Returns the key that `CREATE TABLE` has written into the topic's schema. Only this key counts for
+/// stored SQL of the first version of meaning.
+#[must_use]
+pub fn key_in_schema(topic: &str, schemas: &dyn SchemaLookup) -> Vec<String> {
     keyword(topic, PRIMARY_KEY, schemas)
         .and_then(|columns| serde_json::from_value(columns).ok())
         .unwrap_or_default()

@@ -108,6 +108,12 @@ pub trait SchemaLookup: Send + Sync + 'static {
     /// Returns number and schema id of each version of a subject that is not deleted, oldest first.
     fn version_ids(&self, subject: &str) -> Vec<(i32, i32)>;
 
+    /// Returns the options of a topic, which declare its primary key; none for a missing topic. A
+    /// registry outside of a cluster keeps the default, and only its schemas declare keys.
+    fn topic_options(&self, _topic: &str) -> Option<std::collections::BTreeMap<String, String>> {
+        None
+    }
+
     /// Returns the ids of the latest schemas of a topic.
     fn latest_ids(&self, topic: &str) -> LatestIds {
         [key_subject(topic), value_subject(topic)].map(|name| Some(self.latest(&name)?.id))

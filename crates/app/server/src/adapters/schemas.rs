@@ -19,6 +19,7 @@ use millstream_schema::{
 };
 use millstream_task::Error;
 use millstream_types::ErrorKind;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Schema registry of the cluster.
@@ -81,6 +82,10 @@ impl SchemaLookup for QuorumSchemas {
     fn by_version(&self, subject: &str, version: i32) -> Option<Registered> {
         self.now().by_version(subject, version)
     }
+
+    fn topic_options(&self, topic: &str) -> Option<BTreeMap<String, String>> {
+        self.now().topic_options(topic)
+    }
 }
 
 /// The schemas of one image.
@@ -124,6 +129,11 @@ impl SchemaLookup for ImageSchemas {
         let image = &self.0;
         let id = image.subject(subject)?.versions.get(&version)?.id;
         registered(image, subject, version, id)
+    }
+
+    fn topic_options(&self, topic: &str) -> Option<BTreeMap<String, String>> {
+        let topic = self.0.topic_named(topic);
+        Some(topic.map(|it| it.overrides.clone()).unwrap_or_default())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Topic options and their typed form.
 
 use super::definition::ConfigType::{Boolean, Double, Int, List, Long, String as Text};
-use super::{ConfigDef, ConfigError};
+use super::{ConfigDef, ConfigError, PRIMARY_KEY, primary_key_columns};
 use std::collections::BTreeMap;
 
 const COMPRESSION: &[&str] = &["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"];
@@ -252,6 +252,12 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("preallocate", Boolean, "false", "Reserves the full size of a segment's file when the file is created.")
         .synonym("log.preallocate"),
     ConfigDef::new(
+        PRIMARY_KEY,
+        Text,
+        "",
+        "Columns of the primary key, separated by commas. A topic with this option is a table: SQL reads its current rows. The statement, source or view that makes the table sets it.",
+    ),
+    ConfigDef::new(
         PRODUCE_FUNCTION,
         Text,
         "",
@@ -388,6 +394,8 @@ pub struct TopicConfig {
     /// `None` if the option is not set. Its default depends on the replicas of a partition.
     pub min_insync_replicas: Option<usize>,
     pub preallocate: bool,
+    /// Columns of the key of a table. Other topics have none.
+    pub primary_key: Vec<String>,
     pub produce_function: Option<String>,
     /// Set if `produce.schema.validation` includes keys.
     pub validates_keys: bool,
@@ -498,6 +506,7 @@ impl TopicConfig {
             min_compaction_lag_ms: values.parsed("min.compaction.lag.ms")?,
             min_insync_replicas: values.parsed_if_set("min.insync.replicas")?,
             preallocate: values.parsed("preallocate")?,
+            primary_key: primary_key_columns(values.text(PRIMARY_KEY)?),
             produce_function: Some(values.text(PRODUCE_FUNCTION)?.to_owned())
                 .filter(|name| !name.is_empty()),
             validates_keys: values.text("produce.schema.validation")? == "key-and-value",

@@ -14,6 +14,8 @@ use std::ops::ControlFlow;
 
 /// Suffix of the table name that stands for `latest(topic)`.
 pub const LATEST_SUFFIX: &str = "$latest";
+/// Suffix of the table name that has every record of a topic, with its operation.
+pub const CHANGES_SUFFIX: &str = "$changes";
 /// Suffix of the table name that stands for `read_parquet(url)`.
 pub const PARQUET_SUFFIX: &str = "$parquet";
 /// Reserved words that call a function without parentheses.

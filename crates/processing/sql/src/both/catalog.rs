@@ -14,7 +14,7 @@ use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
 use datafusion::error::DataFusionError;
 use millstream_schema::FormerValues;
 use millstream_schema::layout::{Layout, QUARANTINE_SUFFIX, Rows};
-use millstream_schema::primary_key::primary_key;
+use millstream_schema::primary_key::key_in_schema;
 use millstream_sql_dialect::{LATEST_SUFFIX, PARQUET_SUFFIX, unsupported};
 use millstream_types::internal_topics::is_hidden;
 use std::sync::Arc;
@@ -125,7 +125,7 @@ impl SchemaProvider for PublicSchema {
             return Ok(Some(Arc::new(table)));
         }
         let has_key =
-            rows == Rows::Valid && !primary_key(topic, self.0.schemas.as_ref()).is_empty();
+            rows == Rows::Valid && !key_in_schema(topic, self.0.schemas.as_ref()).is_empty();
         Ok(Some(if name.ends_with(LATEST_SUFFIX) || has_key {
             Arc::new(LatestTable { table })
         } else {

@@ -335,6 +335,10 @@ impl SchemaLookup for Proxy {
         self.lookup(&Lookup::SchemaVersions(subject.to_owned()))
             .unwrap_or_default()
     }
+
+    fn topic_options(&self, topic: &str) -> Option<BTreeMap<String, String>> {
+        Some(self.topic(topic).map(|it| it.configs).unwrap_or_default())
+    }
 }
 
 #[async_trait]

@@ -79,6 +79,13 @@ impl TopicView {
         policy.is_some_and(|words| words.contains("compact"))
     }
 
+    /// Returns whether its maker has declared a primary key.
+    #[must_use]
+    pub fn is_table(&self) -> bool {
+        let key = self.configs.get(millstream_types::PRIMARY_KEY);
+        key.is_some_and(|columns| !columns.is_empty())
+    }
+
     /// Returns whether its own options keep records of any age, and let a client delete them.
     #[must_use]
     pub fn never_expires(&self) -> bool {
@@ -300,6 +307,12 @@ pub trait Topics: Send + Sync + 'static {
         configs: &BTreeMap<String, String>,
     ) -> Result<TopicView, Error> {
         self.create(name, partitions, configs).await
+    }
+
+    /// Makes an existing topic a table with this primary key, or with no `columns` a plain topic.
+    /// It does nothing until all nodes know the option, and in a port that stores no options.
+    async fn declare_key(&self, _topic: &str, _columns: &[String]) -> Result<(), Error> {
+        Ok(())
     }
 
     /// Deletes a topic. A port for readers keeps the default, which refuses.

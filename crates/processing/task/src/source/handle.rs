@@ -85,6 +85,14 @@ impl SourceHandle {
         Ok(job.add_output(topic))
     }
 
+    /// Makes a declared topic a table with this primary key, or with no `columns` a log of events.
+    ///
+    /// # Errors
+    /// The topic's options cannot be changed now.
+    pub async fn declare_key(&self, topic: &str, columns: &[String]) -> Result<(), OperatorError> {
+        Ok(self.job.context.topics.declare_key(topic, columns).await?)
+    }
+
     /// Returns the name of an output topic.
     ///
     /// # Errors

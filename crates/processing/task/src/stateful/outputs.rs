@@ -5,7 +5,7 @@ use super::changelog::Checkpoint;
 use super::{StatefulOutput, StatefulPlan};
 use crate::context::Context;
 use crate::{DeploymentStatus, Error, TopicView, check_not_internal, dead_letter_options};
-use millstream_types::{ErrorKind, TopicId};
+use millstream_types::{ErrorKind, PRIMARY_KEY, TopicId, primary_key_columns};
 use std::collections::BTreeMap;
 
 /// Size from which a new topic of late rows loses its oldest ones.
@@ -80,6 +80,10 @@ pub(super) async fn prepare_view(
             Some(topic) if checkpoint.is_none() => clear(context, output, &topic).await?,
             Some(topic) => topic.id,
         });
+        // A new statement can rename the key's columns, and keep the topic.
+        let key = output.configs.get(PRIMARY_KEY);
+        let key = primary_key_columns(key.map_or("", String::as_str));
+        context.topics.declare_key(&output.topic, &key).await?;
     }
     Ok(ids.first().copied())
 }

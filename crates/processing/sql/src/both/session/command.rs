@@ -12,7 +12,7 @@ use crate::{Error, SqlFunction};
 use millstream_sql_dialect::{
     StatementKind, refuse_foreign_definition, statement_kind, unsupported,
 };
-use millstream_types::SQL_TABLE;
+use millstream_types::{PRIMARY_KEY, SQL_TABLE, primary_key_option};
 use std::collections::BTreeMap;
 
 /// A statement by its effect.
@@ -282,7 +282,7 @@ fn select_into(words: &mut Words<'_>, sql: &str) -> Result<Option<CreateTable>, 
         primary_key: Vec::new(),
         not_null: Vec::new(),
         has_columns: false,
-        configs: with_table_defaults(BTreeMap::new(), false),
+        configs: with_table_defaults(BTreeMap::new(), &[]),
         query: format!("{before} {}", &sql[words.offset()..]),
     }))
 }
@@ -290,8 +290,12 @@ fn select_into(words: &mut Words<'_>, sql: &str) -> Result<Option<CreateTable>, 
 /// Adds the options with which a table keeps its rows, whatever the node's defaults for events are.
 fn with_table_defaults(
     mut configs: BTreeMap<String, String>,
-    has_key: bool,
+    key: &[String],
 ) -> BTreeMap<String, String> {
+    let has_key = !key.is_empty();
+    if has_key {
+        configs.insert(PRIMARY_KEY.to_owned(), primary_key_option(key));
+    }
     for (name, value) in [
         ("cleanup.policy", if has_key { "compact" } else { "delete" }),
         ("retention.bytes", "-1"),
@@ -346,7 +350,7 @@ fn create_table(words: &mut Words<'_>, sql: &str) -> Result<Command, Error> {
         not_null,
         ..
     } = columns.unwrap_or_default();
-    let configs = with_table_defaults(configs, !primary_key.is_empty());
+    let configs = with_table_defaults(configs, &primary_key);
     Ok(Command::CreateTable(CreateTable {
         name,
         primary_key,

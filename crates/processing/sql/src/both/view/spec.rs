@@ -7,7 +7,7 @@ use crate::StreamSpec;
 use millstream_dataflow::ColumnTimes;
 use millstream_schema::{Registered, SchemaLookup, SchemaType, key_subject, value_subject};
 use millstream_task::StatefulOutput;
-use millstream_types::{Offset, TimestampMs, TopicId};
+use millstream_types::{Offset, PRIMARY_KEY, TimestampMs, TopicId, primary_key_option};
 use millstream_upgrade::Meaning;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -197,10 +197,14 @@ impl StreamSpec {
             ],
             None => &[],
         };
-        let configs = configs
+        let mut configs: BTreeMap<String, String> = configs
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
+        if let Some(view) = self.view.as_ref().filter(|it| !it.key_columns.is_empty()) {
+            let key = primary_key_option(&view.key_columns);
+            configs.insert(PRIMARY_KEY.to_owned(), key);
+        }
         StatefulOutput {
             topic: self.output.clone(),
             partitions: self.partitions.unwrap_or(1),
@@ -241,5 +245,9 @@ impl SchemaLookup for PinnedSchemas {
 
     fn by_version(&self, subject: &str, version: i32) -> Option<Registered> {
         self.registry.by_version(subject, version)
+    }
+
+    fn topic_options(&self, topic: &str) -> Option<BTreeMap<String, String>> {
+        self.registry.topic_options(topic)
     }
 }

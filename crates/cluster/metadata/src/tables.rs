@@ -1,0 +1,68 @@
+//! The option `primary.key`, which a cluster stores only from [`LEVEL_OF_TABLES`] on.
+
+use crate::features::LEVEL_OF_TABLES;
+use crate::record::TopicConfigRecord;
+use crate::{Image, Record, Topic};
+use millstream_types::{PRIMARY_KEY, primary_key_option};
+use millstream_upgrade::table::{self, Marks};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Returns the options of a new topic, without a key that older nodes could not replay. The entry
+/// that raises the level declares that key.
+#[must_use]
+pub fn storable(
+    image: &Image,
+    options: &BTreeMap<String, String>,
+) -> BTreeMap<String, Option<String>> {
+    let knows_keys = image.feature_level() >= LEVEL_OF_TABLES;
+    let known = options
+        .iter()
+        .filter(|(name, _)| knows_keys || *name != PRIMARY_KEY);
+    known
+        .map(|(name, value)| (name.clone(), Some(value.clone())))
+        .collect()
+}
+
+/// Returns the records that declare the keys of those `topics` which an earlier release has made
+/// as tables.
+pub(crate) fn declare_earlier<'a>(
+    image: &Image,
+    topics: impl Iterator<Item = &'a Arc<Topic>>,
+) -> Vec<Record> {
+    let mut views = BTreeMap::new();
+    let mut prefixes = Vec::new();
+    for stored in image.deployment_records() {
+        let value = stored.value.to_value();
+        views.extend(table::key_of_view(&stored.kind, &value));
+        prefixes.extend(table::prefix_of_source(&stored.kind, &stored.name, &value));
+    }
+    let mut records = Vec::new();
+    for topic in topics.filter(|it| it.config.primary_key.is_empty()) {
+        let marks = Marks {
+            options: &topic.overrides,
+            key_schemas: schemas(image, &format!("{}-key", topic.name)),
+            value_schemas: schemas(image, &format!("{}-value", topic.name)),
+            has_source: prefixes
+                .iter()
+                .any(|it| topic.name.starts_with(it.as_str())),
+        };
+        if let Some(key) = views.remove(&*topic.name).or_else(|| table::key(&marks)) {
+            records.push(Record::TopicConfig(TopicConfigRecord {
+                topic: topic.id,
+                name: PRIMARY_KEY.to_owned(),
+                value: Some(primary_key_option(&key)),
+            }));
+        }
+    }
+    records
+}
+
+/// Returns the texts of a subject's schemas, newest first.
+fn schemas<'a>(image: &'a Image, subject: &str) -> Vec<&'a str> {
+    let versions = image.subject(subject).into_iter().flat_map(|it| it.live());
+    let found = versions.filter_map(|(_, version)| image.schema(version.id));
+    let mut texts = Vec::from_iter(found.map(|schema| schema.text.as_str()));
+    texts.reverse();
+    texts
+}
