@@ -26,6 +26,9 @@ pub(super) struct Position<P> {
     /// The errors of queries by the id of their topic. The task runtime reads this field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub incomplete_topics: BTreeMap<String, String>,
+    /// The same for the current rows of the tables that are held back.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub held_topics: BTreeMap<String, String>,
 }
 
 impl<P: DeserializeOwned> Position<P> {
@@ -252,6 +255,14 @@ impl TablePosition {
     pub fn is_incomplete(&self) -> bool {
         let is_uncopied = |it: &String| it.starts_with(UNCOPIED) || it == RESTARTED;
         self.is_keyless && self.doubts.iter().any(is_uncopied)
+    }
+
+    /// Returns the error for the queries of a table that is held back. The reason itself can quote
+    /// a row that the reader of a view may not read.
+    pub fn hold_error(&self, connector: &str, table: &TableName) -> Option<String> {
+        matches!(self.hold, Some(Hold::Definition(_) | Hold::Row(_))).then(|| format!(
+            "the source {connector} holds back table {table}, so its rows are out of date; `millstream connector describe {connector}` has the reason and the remedy"
+        ))
     }
 
     /// Notes that a snapshot has read all rows.

@@ -446,7 +446,14 @@ impl<D: Database> Session<D> {
                 let error = position.difference(&self.context.connector, name)?;
                 Some((position.topic_id.clone(), error))
             });
+        let has_tables = self.context.handle.has_tables();
+        let held = self.captures.iter().filter(|_| has_tables);
+        let held = held.filter_map(|Capture { position, name, .. }| {
+            let error = position.hold_error(&self.context.connector, name)?;
+            Some((position.topic_id.clone(), error))
+        });
         let position = Position {
+            held_topics: held.collect(),
             log: &self.log,
             changes: self.changes,
             time: self.time,

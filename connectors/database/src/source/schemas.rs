@@ -97,6 +97,14 @@ impl<'a> Schemas<'a> {
         topic: &str,
         scope: &Scope,
     ) -> Result<(), OperatorError> {
+        let columns = match self.format {
+            Format::Row => Vec::from_iter(self.table.key_columns().map(|it| it.name.clone())),
+            Format::Debezium => Vec::new(),
+        };
+        // Readers wait for the schema, and must then find a table. Another key waits for the registry.
+        if !context.handle.is_table(topic) {
+            context.handle.declare_key(topic, &columns).await?;
+        }
         let key = (!self.table.key.is_empty()).then(|| (key_subject(topic), self.key()));
         let value = self.value(scope, context.is_transformed);
         for (subject, text) in key.into_iter().chain([(value_subject(topic), value)]) {
@@ -107,11 +115,7 @@ impl<'a> Schemas<'a> {
                 OperatorError::new(error.kind, message)
             })?;
         }
-        let key = match self.format {
-            Format::Row => Vec::from_iter(self.table.key_columns().map(|it| it.name.clone())),
-            Format::Debezium => Vec::new(),
-        };
-        context.handle.declare_key(topic, &key).await
+        context.handle.declare_key(topic, &columns).await
     }
 
     fn key(&self) -> String {

@@ -13,9 +13,9 @@ use crate::tables::{check_name, check_new_name, for_new_table};
 use millstream_access::{Caller, Right};
 use millstream_operations::{Action, Change, DeclaredTable, FieldChange, Proposal};
 use millstream_sql::{
-    Command, CreateTable, CreateView, Creation, Request, SavedViews, SqlFunction, SqlFunctions,
-    StreamOutline, StreamSpec, ViewCreation, Words, decide_stream, has_same_tokens, keep_columns,
-    quoted, split_statements, table_schema, with_or_replace,
+    Command, CreateTable, CreateView, Creation, Meaning, Request, SavedViews, SqlFunction,
+    SqlFunctions, StreamOutline, StreamSpec, ViewCreation, Words, decide_stream, has_same_tokens,
+    keep_columns, quoted, split_statements, table_schema, with_or_replace,
 };
 use millstream_task::function_spec::FunctionSpec;
 use millstream_task::object::{Effect, Flow, TopicFact};
@@ -160,6 +160,13 @@ impl Statements {
             }
             (None, None) => change.action = Action::Create,
         }
+        if let Some((_, old)) = self
+            .views
+            .get(name)
+            .filter(|_| change.action != Action::None)
+        {
+            note_meaning(change, old, self.engine.newest_meaning());
+        }
         change.reads = self.reads(&view.query).await?;
         check_new_name(client, name)?;
         if materialized.is_none() && self.streams.topics.topic(name).is_some() {
@@ -183,7 +190,7 @@ impl Statements {
             change.reads = self.reads(query).await?;
         }
         match self.functions.get(&function.name) {
-            Some(old) if old == function => return Ok(()),
+            Some(old) if old.statement() == function.statement() => return Ok(()),
             Some(old) => compare(change, &old.statement(), &function.statement()),
             None => change.action = Action::Create,
         }
@@ -241,20 +248,20 @@ impl Statements {
         }
         change.may_resolve = true;
         // These assumptions remain if the query needs an earlier step of a plan.
-        assume_flow(change, sql, &outline);
+        assume_flow(change, sql, &outline, self.streams.lookup.as_ref());
         change
             .impact
             .extend(outline.is_view.then_some(Effect::Recompute));
         let spec = compiled?;
         change.flow = spec.flow();
-        let old = self.streams.host.deployment(&StreamSpec::key(name));
-        if let Some(old) = old.as_ref().and_then(StreamSpec::of)
-            && old.semantics.meaning != spec.semantics.meaning
-        {
-            change.effects.push(format!(
-                "its SQL goes from version {} of meaning to {}, which can change its results",
-                old.semantics.meaning.0, spec.semantics.meaning.0
-            ));
+        match self.stored_stream(name) {
+            Some(old) => {
+                note_meaning(change, old.semantics.meaning, spec.semantics.meaning);
+                change.losses.extend(spec.new_tables(&old).iter().map(|table| format!(
+                    "its results from all records of {table}, whose name now means the current rows; write \"{table}$changes\" to keep them"
+                )));
+            }
+            None => spec.check_tables(self.streams.topics.as_ref()).await?,
         }
         if !change.recreate {
             let stored = self.streams.host.deployment(&StreamSpec::key(name));
@@ -493,8 +500,22 @@ impl Statements {
     }
 }
 
+fn note_meaning(change: &mut Change, old: Meaning, new: Meaning) {
+    change.effects.extend((old != new).then(|| {
+        format!(
+            "its SQL goes from version {} of meaning to {}, which can change its results",
+            old.0, new.0
+        )
+    }));
+}
+
 /// Sets the flow of a statement from its text, before its query is compiled.
-fn assume_flow(change: &mut Change, sql: &str, outline: &StreamOutline) {
+fn assume_flow(
+    change: &mut Change,
+    sql: &str,
+    outline: &StreamOutline,
+    schemas: &dyn millstream_schema::SchemaLookup,
+) {
     let topics = change
         .reads
         .iter()
@@ -502,7 +523,13 @@ fn assume_flow(change: &mut Change, sql: &str, outline: &StreamOutline) {
     let compact = sql
         .replace(|it: char| it.is_whitespace() || it == '"', "")
         .to_lowercase();
-    let is_table = |topic: &&str| compact.contains(&format!("latest({})", topic.to_lowercase()));
+    let is_table = |topic: &&str| {
+        let name = topic.to_lowercase();
+        compact.contains(&format!("latest({name})"))
+            || outline.is_view
+                && !compact.contains(&format!("{name}$changes"))
+                && !millstream_sql::primary_key(topic, schemas).is_empty()
+    };
     let tables = topics.clone().filter(is_table).map(str::to_owned);
     change.flow.by_key.extend(tables);
     change.flow = Flow {

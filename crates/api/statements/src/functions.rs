@@ -126,7 +126,9 @@ impl Statements {
                 return Err(Error::AlreadyExists { reason });
             }
         }
-        let put = self.functions.put(function, generation.unwrap_or(0) + 1)?;
+        let old = self.functions.get(name);
+        let function = function.replacing(old.as_ref(), self.engine.newest_meaning());
+        let put = self.functions.put(&function, generation.unwrap_or(0) + 1)?;
         client
             .caller
             .command(TAG, Target::new(SQL_FUNCTION, name), put)

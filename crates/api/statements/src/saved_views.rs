@@ -63,7 +63,8 @@ impl QuorumViews {
         let repeated = self
             .get(name)
             .filter(|(old, _)| has_same_tokens(old, query));
-        let meaning = repeated.map_or(Meaning::CURRENT, |(_, meaning)| meaning);
+        let newest = Meaning::at_level(self.0.image().feature_level());
+        let meaning = repeated.map_or(newest, |(_, meaning)| meaning);
         let query = query.clone();
         let record = DeploymentRecord {
             kind: SAVED_VIEW.to_owned(),

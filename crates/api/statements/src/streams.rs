@@ -111,6 +111,9 @@ impl Streams {
         client.warnings.lock().extend(spec.schema.contains(keyword::SAMPLED).then(|| {
             format!("objects in {:?} get only the members of the inferred schema; select _value->'FIELD' to keep the others", spec.name)
         }));
+        if self.host.deployment(&StreamSpec::key(&spec.name)).is_none() {
+            spec.check_tables(self.topics.as_ref()).await?;
+        }
         // A view that is replaced keeps its state, or has a check of its history.
         if spec.view.is_none() || self.host.deployment(&StreamSpec::key(&spec.name)).is_none() {
             let warnings = spec.truncation_warnings(self.topics.as_ref()).await;

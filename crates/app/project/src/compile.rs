@@ -289,7 +289,9 @@ impl Compiler<'_> {
         let mut known = versions.into_iter().flatten();
         let partitions = known.find_map(|one| one["partitions"].as_i64());
         let mut configs = own_options(topic);
-        configs.retain(|option, _| option == CLEANUP_POLICY);
+        configs.retain(|option, _| {
+            option == CLEANUP_POLICY || option == millstream_types::PRIMARY_KEY
+        });
         let (path, body) = match name.strip_prefix("bus.") {
             Some(bus) => ("/v1/buses", json!({"name": bus, "partitions": partitions})),
             None => (

@@ -62,6 +62,8 @@ impl Declared {
         };
         self.compare_counts(stored, &mut change)?;
         let mut own = own_options(stored);
+        // The maker of a table declares its key.
+        own.remove(millstream_types::PRIMARY_KEY);
         let is_tiered = value_in(&stored["options"], TIERED) == "true";
         if is_tiered && configs.get(TIERED).is_some_and(|on| on == "true") {
             own.retain(|name, _| !KEPT_IF_TIERED.contains(&name.as_str()));

@@ -246,7 +246,9 @@ impl Topics for Router {
     async fn declare_key(&self, name: &str, columns: &[String]) -> Result<(), Error> {
         let image = self.quorum.image();
         let topic = image.topic_named(name);
-        let differing = topic.filter(|it| it.config.primary_key != columns);
+        // An empty option is a user's decision that the topic is no table.
+        let is_refused = |it: &Topic| it.overrides.get(PRIMARY_KEY).is_some_and(String::is_empty);
+        let differing = topic.filter(|it| it.config.primary_key != columns && !is_refused(it));
         let (Some(topic), true) = (differing, image.feature_level() >= LEVEL_OF_TABLES) else {
             return Ok(());
         };

@@ -168,14 +168,14 @@ pub fn replace(
             .map_err(|error| map_broker_error(resource, name, error.into()))?;
         Ok((name.clone(), value))
     };
-    let after = options.iter().map(normal).collect::<Result<_, Error>>()?;
-    let decision = decide_changes(
-        image,
-        resource,
-        &current(image, resource)?,
-        &after,
-        validate_only,
-    )?;
+    let after = options.iter().map(normal);
+    let mut after: BTreeMap<_, _> = after.collect::<Result<_, Error>>()?;
+    let before = current(image, resource)?;
+    // A tool that sets a topic's options does not know its key, and must not turn a table into a log.
+    if let Some((name, key)) = before.get_key_value(millstream_types::PRIMARY_KEY) {
+        after.entry(name.clone()).or_insert_with(|| key.clone());
+    }
+    let decision = decide_changes(image, resource, &before, &after, validate_only)?;
     options
         .keys()
         .try_for_each(|name| check_cluster_wide(resource, name))?;

@@ -38,7 +38,7 @@ pub(crate) fn declare_earlier<'a>(
         prefixes.extend(table::prefix_of_source(&stored.kind, &stored.name, &value));
     }
     let mut records = Vec::new();
-    for topic in topics.filter(|it| it.config.primary_key.is_empty()) {
+    for topic in topics.filter(|it| !it.overrides.contains_key(PRIMARY_KEY)) {
         let marks = Marks {
             options: &topic.overrides,
             key_schemas: schemas(image, &format!("{}-key", topic.name)),

@@ -26,6 +26,7 @@ pub use column_notes::{ColumnNotes, misreads};
 pub use digits::{fixed_point, rounds};
 pub use encoding::Form;
 pub use metadata::MetadataColumn;
+pub use millstream_schema::layout::OPERATION_HEADER;
 pub use millstream_schema::{ColumnType, type_arguments};
 pub use reader::{Reader, Record};
 pub use record_schema::{Field, Native, RecordSchema};
@@ -38,8 +39,6 @@ use reader::Part;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Header with the operation in the format `row`: `r`, `c`, `u` or `d`, as in Debezium.
-pub const OPERATION_HEADER: &str = "millstream.op";
 /// Header with the id of a snapshot that must find the keys that it has not written. Every row of
 /// a snapshot whose key the topic may have already has it, if necessary with an empty value.
 pub const SNAPSHOT_HEADER: &str = "millstream.snapshot";

@@ -208,14 +208,18 @@ impl Kind for Alerts {
         AlertSpec::KIND
     }
 
-    async fn complete(&self, spec: &mut serde_json::Value) -> Result<(), TaskError> {
-        if let Some(fields) = spec
-            .as_object_mut()
-            .filter(|_| !Meaning::CURRENT.is_first())
-        {
-            fields.entry("meaning").or_insert(Meaning::CURRENT.0.into());
+    fn set_meaning(&self, spec: &mut Value, current: Option<&Value>, newest: Meaning) {
+        let meaning = match current.filter(|current| current["sql"] == spec["sql"]) {
+            Some(current) => Meaning::deserialize(&current["meaning"]).unwrap_or_default(),
+            None if spec["sql"].is_null() => Meaning::FIRST,
+            None => newest,
+        };
+        if let Some(fields) = spec.as_object_mut() {
+            fields.remove("meaning");
+            if !meaning.is_first() {
+                fields.insert("meaning".to_owned(), meaning.0.into());
+            }
         }
-        Ok(())
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {

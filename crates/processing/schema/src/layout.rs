@@ -37,6 +37,10 @@ pub const VALUE: &str = "_value";
 pub const RAW_VALUE: &str = "_raw_value";
 /// Reason why a record is in the quarantine table.
 pub const REASON: &str = "_reason";
+/// Operation of the record, in `"topic$changes"`.
+pub const OPERATION: &str = "_op";
+/// Header with the operation in the format `row`: `r`, `c`, `u` or `d`, as in Debezium.
+pub const OPERATION_HEADER: &str = "millstream.op";
 /// Suffix of the name of a quarantine table.
 pub const QUARANTINE_SUFFIX: &str = "$quarantine";
 
@@ -55,6 +59,8 @@ pub enum Part {
     Value,
     RawValue,
     Reason,
+    /// `d` for a tombstone, and otherwise the [`OPERATION_HEADER`], or `u` without one.
+    Operation,
     /// True if the record has no value. Queries cannot select this column.
     Tombstone,
 }
@@ -230,6 +236,22 @@ impl Layout {
             new_field("_tombstone", DataType::Boolean, false),
             Part::Tombstone,
         )
+    }
+
+    /// Appends the column of [`Part::Operation`]. A field with its name keeps that name.
+    #[must_use]
+    pub fn with_operation(&self) -> Self {
+        let mut name = OPERATION.to_owned();
+        while self.schema.column_with_name(&name).is_some() {
+            name.push('_');
+        }
+        self.with_column(new_field(&name, DataType::Utf8, false), Part::Operation)
+    }
+
+    /// Returns whether these are the columns of `"topic$changes"`.
+    #[must_use]
+    pub fn has_operation(&self) -> bool {
+        self.parts.contains(&Part::Operation)
     }
 
     /// Appends those of `_value` and `_raw_value` that are no columns yet.

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::layout::typed_key::KeyDecoder;
-use crate::layout::{Layout, Part, Rows, header_fields, header_item, restore};
+use crate::layout::{Layout, OPERATION_HEADER, Part, Rows, header_fields, header_item, restore};
 use crate::{
     BadRow, Decoder, IdHeader, MisfitCounts, SchemaCache, SchemaLookup, UTC, value_subject,
 };
@@ -296,6 +296,10 @@ impl RowBuilder {
                     }
                 },
                 Part::Headers => Arc::new(headers(records, selected_indexes(selection, count))?),
+                Part::Operation => Arc::new(texts(
+                    selected_indexes(selection, count).map(|index| operation(records, index)),
+                    push,
+                )),
                 Part::Tombstone => {
                     let tombstones = selected_indexes(selection, count)
                         .map(|index| Some(records.values.get(index).is_none()));
@@ -423,6 +427,17 @@ fn push(column: &mut StringBuilder, value: Option<&[u8]>) {
             column.append_value("");
         }
     }
+}
+
+fn operation(records: &Columns, index: usize) -> Option<&[u8]> {
+    if records.values.get(index).is_none() {
+        return Some(b"d");
+    }
+    let header = records
+        .headers
+        .get(index)
+        .find(|it| it.0 == OPERATION_HEADER);
+    header.and_then(|it| it.1).or(Some(b"u"))
 }
 
 fn headers(records: &Columns, rows: impl Iterator<Item = usize>) -> Result<ListArray, Error> {

@@ -153,6 +153,12 @@ impl Host {
         self.inner.store.feature_level()
     }
 
+    /// Returns the version of meaning for SQL that is stored now, which all nodes can run.
+    #[must_use]
+    pub fn newest_meaning(&self) -> millstream_upgrade::Meaning {
+        millstream_upgrade::Meaning::at_level(self.feature_level())
+    }
+
     /// Returns [`Config::dead_letter_bytes_max`].
     #[must_use]
     pub fn dead_letter_bytes_max(&self) -> u64 {

@@ -331,6 +331,13 @@ fn describe(node: &Node, topic: &Value) -> Result<(), Error> {
                 _ => println!("  promoted from the link {link}"),
             }
         }
+        if let Some(key) = topic["configs"][millstream_types::PRIMARY_KEY]
+            .as_str()
+            .filter(|it| !it.is_empty())
+        {
+            let key = millstream_types::primary_key_columns(key).join(", ");
+            println!("  a table with the key ({key}); its records are the changes of its rows");
+        }
         let options = topic["options"].as_array().into_iter().flatten();
         for option in options.filter(|option| option["source"] != "default") {
             let text = |field: &str| option[field].as_str().unwrap_or("");

@@ -22,7 +22,7 @@ use std::io::{BufWriter, Write};
 /// Size from which records are sent. The steps process them before the next ones follow.
 const REQUEST_BYTES: usize = 2 << 20;
 /// Options of an input that its copy keeps. A check could refuse or change the stored records.
-const INPUT_OPTIONS: [&str; 2] = ["cleanup.policy", "max.message.bytes"];
+const INPUT_OPTIONS: [&str; 3] = ["cleanup.policy", "max.message.bytes", "primary.key"];
 /// Prefix of the headers that tell the cause and the origin of a dead letter.
 const OWN_HEADERS: &str = "millstream.";
 

@@ -1,5 +1,6 @@
-//! Catalog of one query. Every topic is a table in the schema `public`, records that do not match
-//! its schema are in `"topic$quarantine"`, and the schema `system` describes the node.
+//! Catalog of one query. Every topic is in the schema `public`: a table with its current rows, and
+//! any other topic with its records. `"topic$changes"` has all records of either kind, and
+//! `"topic$quarantine"` those that do not match the schema. The schema `system` describes the node.
 
 use crate::both::query::Context;
 use crate::both::system::SystemSchema;
@@ -10,13 +11,17 @@ use crate::both::view::table::ViewTable;
 use crate::worker::files::lake_table::{HISTORY_SUFFIX, LakeTable};
 use crate::worker::files::url_table::UrlTable;
 use async_trait::async_trait;
-use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
+use datafusion::catalog::{
+    CatalogProvider, CatalogProviderList, MemoryCatalogProviderList, SchemaProvider, TableProvider,
+};
 use datafusion::error::DataFusionError;
+use datafusion::execution::SessionState;
 use millstream_schema::FormerValues;
 use millstream_schema::layout::{Layout, QUARANTINE_SUFFIX, Rows};
-use millstream_schema::primary_key::key_in_schema;
-use millstream_sql_dialect::{LATEST_SUFFIX, PARQUET_SUFFIX, unsupported};
+use millstream_schema::primary_key::{key_in_schema, primary_key};
+use millstream_sql_dialect::{CHANGES_SUFFIX, LATEST_SUFFIX, PARQUET_SUFFIX, unsupported};
 use millstream_types::internal_topics::is_hidden;
+use millstream_upgrade::Meaning;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -26,8 +31,20 @@ pub(crate) const CATALOG: &str = "millstream";
 pub(crate) const PUBLIC: &str = "public";
 const SYSTEM: &str = "system";
 
+/// The tables as a statement with this version of meaning sees them. A plain view can have another
+/// version than the query that reads it.
 #[derive(Debug)]
-pub(crate) struct Catalog(pub(crate) Arc<Context>);
+pub(crate) struct Catalog(pub(crate) Arc<Context>, pub(crate) Meaning);
+
+impl Catalog {
+    /// Makes a session plan with these tables and this version of meaning.
+    pub(crate) fn install(self, state: &mut SessionState) {
+        self.0.semantics.with(self.1).configure(state);
+        let catalogs = MemoryCatalogProviderList::new();
+        catalogs.register_catalog(CATALOG.to_owned(), Arc::new(self));
+        state.register_catalog_list(Arc::new(catalogs));
+    }
+}
 
 impl CatalogProvider for Catalog {
     fn schema_names(&self) -> Vec<String> {
@@ -36,7 +53,7 @@ impl CatalogProvider for Catalog {
 
     fn schema(&self, name: &str) -> Option<Arc<dyn SchemaProvider>> {
         match name {
-            PUBLIC => Some(Arc::new(PublicSchema(self.0.clone()))),
+            PUBLIC => Some(Arc::new(PublicSchema(self.0.clone(), self.1))),
             SYSTEM => Some(Arc::new(SystemSchema(self.0.clone()))),
             _ => None,
         }
@@ -44,11 +61,19 @@ impl CatalogProvider for Catalog {
 }
 
 #[derive(Debug)]
-struct PublicSchema(Arc<Context>);
+struct PublicSchema(Arc<Context>, Meaning);
 
 impl PublicSchema {
+    fn is_table(&self, topic: &str) -> bool {
+        match self.0.bindings.are_tables.get(topic) {
+            Some(was_table) if self.1 >= Meaning::TABLES => *was_table,
+            _ => !self.0.table_key(topic, self.1).is_empty(),
+        }
+    }
+
     fn split(name: &str) -> (&str, Rows) {
-        if let Some(topic) = name.strip_suffix(HISTORY_SUFFIX) {
+        let of_records = name.strip_suffix(HISTORY_SUFFIX);
+        if let Some(topic) = of_records.or_else(|| name.strip_suffix(CHANGES_SUFFIX)) {
             return (topic, Rows::Valid);
         }
         let name = name.strip_suffix(LATEST_SUFFIX).unwrap_or(name);
@@ -95,11 +120,15 @@ impl SchemaProvider for PublicSchema {
         if is_continuous {
             layout = layout.with_widest_decimals();
         }
-        if name.ends_with(LATEST_SUFFIX) {
+        let has_key = name == topic && self.is_table(topic);
+        if name.ends_with(LATEST_SUFFIX) || has_key && self.1 >= Meaning::TABLES {
             // A source copies its table again after a change of a type, which replaces these values.
             layout = layout.with_present_columns(FormerValues::Null);
         } else if rows == Rows::Valid && is_continuous {
             layout = layout.with_present_columns(FormerValues::RefuseSelected);
+        }
+        if name.ends_with(CHANGES_SUFFIX) {
+            layout = layout.with_operation();
         }
         self.0.note_sampled(&layout);
         if self.0.bindings.adds_value.load(Ordering::Relaxed)
@@ -124,8 +153,6 @@ impl SchemaProvider for PublicSchema {
             table.topic.id = EXCLUDED;
             return Ok(Some(Arc::new(table)));
         }
-        let has_key =
-            rows == Rows::Valid && !key_in_schema(topic, self.0.schemas.as_ref()).is_empty();
         Ok(Some(if name.ends_with(LATEST_SUFFIX) || has_key {
             Arc::new(LatestTable { table })
         } else {
@@ -139,6 +166,16 @@ impl SchemaProvider for PublicSchema {
 }
 
 impl Context {
+    /// Returns the columns of a table's key, or none. The first version of meaning knows only the
+    /// tables of `CREATE TABLE`.
+    pub(crate) fn table_key(&self, topic: &str, meaning: Meaning) -> Vec<String> {
+        if meaning >= Meaning::TABLES {
+            primary_key(topic, self.schemas.as_ref())
+        } else {
+            key_in_schema(topic, self.schemas.as_ref())
+        }
+    }
+
     /// Returns those of `_value` and `_raw_value` that a table has only if a query names one of them.
     pub(crate) fn added_values(&self, table: &str) -> Vec<&'static str> {
         let (topic, rows) = PublicSchema::split(table);

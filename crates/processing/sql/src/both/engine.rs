@@ -31,7 +31,6 @@ use crate::worker::stream::compile;
 use crate::worker::topic::optimizer_rules::physical_rules;
 use crate::worker::topic::two_ended::{TWO_ENDED_BATCH_ROWS, is_two_ended, shrink_filters};
 use crate::{Access, Error, Limits, SqlFunction, SqlFunctions, SystemTables};
-use datafusion::catalog::{CatalogProviderList, MemoryCatalogProviderList};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::config::{Dialect, OptimizerOptions};
 use datafusion::datasource::source_as_provider;
@@ -358,6 +357,13 @@ impl Engine {
         crate::has_same_tokens(&old.query, &query).then_some(old.semantics.meaning)
     }
 
+    /// Returns the version of meaning for SQL that is stored now, which all nodes can run.
+    #[must_use]
+    pub fn newest_meaning(&self) -> Meaning {
+        let host = self.host();
+        host.map_or(Meaning::CURRENT, millstream_task::Host::newest_meaning)
+    }
+
     pub(crate) fn view_spec(&self, name: &str) -> Option<StreamSpec> {
         self.materialized.spec(name)
     }
@@ -393,6 +399,7 @@ impl Engine {
                 .clone_from(&state.plain_views);
             *context.bindings.meanings.get_mut() = state.view_meanings.clone();
             context.bindings.schema_ids.clone_from(&state.schema_ids);
+            context.bindings.are_tables = state.are_tables();
         }
         Arc::new(context)
     }
@@ -426,10 +433,7 @@ impl Engine {
     /// Creates the session of one query, with its own memory pool and catalog.
     pub(crate) fn session(&self, context: &Arc<Context>) -> Result<SessionState, Error> {
         let mut state = (self.new_state)()?;
-        let catalogs = MemoryCatalogProviderList::new();
-        catalogs.register_catalog(CATALOG.to_owned(), Arc::new(Catalog(context.clone())));
-        state.register_catalog_list(Arc::new(catalogs));
-        context.semantics.configure(&mut state);
+        Catalog(context.clone(), context.semantics.meaning).install(&mut state);
         // Sets the time that `now()` and similar functions return.
         state.mark_start_execution();
         if let Some(now_ms) = self.proxy().and_then(|node| *node.query_time_ms.lock()) {

@@ -158,7 +158,7 @@ impl KeyLookup {
         findings: Option<Value>,
         context: Arc<Context>,
     ) -> Option<Self> {
-        let tables = Catalog(context.clone()).schema(PUBLIC)?;
+        let tables = Catalog(context.clone(), context.semantics.meaning).schema(PUBLIC)?;
         let provider = tables.table(&planned.plan.table).await.ok()??;
         let table = plan::indexed(provider.as_ref())?;
         planned.definition.is_current(&context).then_some(Self {

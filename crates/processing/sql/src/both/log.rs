@@ -160,9 +160,8 @@ impl Log {
         let names = self.referenced.lock().clone();
         let topics = names.iter().filter_map(|name| self.topics.topic(name));
         let topics = Vec::from_iter(topics);
-        // The topic of such a table is `PREFIX.SCHEMA.TABLE`. Other queries save the question.
         let may_be_keyless =
-            |topic: &TopicView| !topic.is_compacted() && topic.name.matches('.').count() >= 2;
+            |topic: &TopicView| !topic.is_compacted() && may_be_captured(&topic.name);
         let partitions = Vec::from_iter(topics.iter().flat_map(|topic| topic.topic_partitions()));
         if partitions.len() < 2 && !topics.iter().any(may_be_keyless) {
             return Ok(());
@@ -180,6 +179,24 @@ impl Log {
         };
         self.bounds.lock().await.extend(whole);
         Ok(())
+    }
+
+    /// Returns the reason why the source of a topic does not vouch for its rows, if there is one.
+    pub(crate) async fn source_error(
+        &self,
+        name: &str,
+        views: &MaterializedViews,
+    ) -> Result<Option<String>, Error> {
+        let Some(id) = may_be_captured(name).then(|| self.topic_id(name)).flatten() else {
+            return Ok(None);
+        };
+        match (views.node.get().cloned(), views.host.get().cloned()) {
+            (Some(node), _) => Ok(self
+                .run(async move { node.source_error(id).await })
+                .await??),
+            (None, Some(host)) => self.run(async move { host.source_error(id).await }).await,
+            (None, None) => Ok(None),
+        }
     }
 
     pub(crate) async fn read(
@@ -257,6 +274,11 @@ impl Log {
                 reason: error.to_string(),
             })
     }
+}
+
+/// Returns whether a name has the form `PREFIX.SCHEMA.TABLE`. Queries of other topics ask no source.
+pub(crate) fn may_be_captured(topic: &str) -> bool {
+    topic.matches('.').count() >= 2
 }
 
 /// Reads system tables on the shared compute threads, for the same reason as [`Log`].

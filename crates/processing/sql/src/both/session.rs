@@ -193,6 +193,10 @@ impl Session {
     /// # Errors
     /// Those of [`Engine::create_stream_spec`], or a missing right.
     pub async fn create_stream_spec(&self, request: &Request) -> Result<StreamSpec, Error> {
+        let request = &Request {
+            meaning: request.meaning.or(Some(self.engine.newest_meaning())),
+            ..request.clone()
+        };
         if let Some(workers) = self.engine.workers() {
             let call = Call::StreamSpec(request.clone());
             return workers

@@ -150,6 +150,20 @@ impl SqlFunction {
         *self == signature
     }
 
+    /// Returns the function as it is stored in the place of `old`: with the version of meaning of
+    /// `old` if nothing else differs, and otherwise with the `newest`.
+    #[must_use]
+    pub fn replacing(&self, old: Option<&Self>, newest: millstream_upgrade::Meaning) -> Self {
+        if let Some(old) = old.filter(|old| old.statement() == self.statement()) {
+            return old.clone();
+        }
+        let mut function = self.clone();
+        if let Code::Sql(body) = &mut function.code {
+            body.meaning = newest;
+        }
+        function
+    }
+
     /// Returns the error for a function that does not exist.
     #[must_use]
     pub fn not_found(name: &str) -> Error {

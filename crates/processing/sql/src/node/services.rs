@@ -125,6 +125,12 @@ impl Services {
                 Some(host) => host.whole_bounds(partitions).await,
                 None => Ok(Vec::new()),
             }),
+            Read::SourceError(topic) => {
+                Message::new(&Ok::<_, TaskError>(match self.engine.host() {
+                    Some(host) => host.source_error(topic).await,
+                    None => None,
+                }))
+            }
             Read::LogEnd(partition) => Message::new(&topics.log_end(partition).await),
             Read::Compaction(partition) => Message::new(&topics.compaction(partition).await),
             Read::Batches(partition, from, bytes_max) => {

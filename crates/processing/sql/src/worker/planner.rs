@@ -31,6 +31,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub(crate) struct Planner {
     pub(crate) session: Session,
     pub(crate) context: Arc<Context>,
+    /// Version of the statement, or of the view that is being planned.
+    pub(crate) meaning: Meaning,
     /// Views that are being planned, outermost first.
     views: Vec<String>,
     /// Set once any view was planned.
@@ -43,6 +45,7 @@ impl Planner {
     pub(crate) fn new(session: Session, context: Arc<Context>) -> Self {
         Self {
             session,
+            meaning: context.semantics.meaning,
             context,
             views: Vec::new(),
             has_views: Arc::default(),
@@ -88,6 +91,7 @@ impl Planner {
         self.has_views.store(true, Ordering::Relaxed);
         let mut inner = self.clone();
         inner.views.push(name.to_owned());
+        inner.meaning = meaning;
         let mut statement = parse_query(query)?;
         standard_sql(&mut statement)
             .map(|sql| parameters::bind(sql, &[], false))

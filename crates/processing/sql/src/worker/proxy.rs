@@ -143,6 +143,13 @@ impl Proxy {
         self.ask(Read::WholeBounds(partitions)).await
     }
 
+    pub(crate) async fn source_error(
+        &self,
+        topic: millstream_types::TopicId,
+    ) -> Result<Option<String>, TaskError> {
+        self.ask(Read::SourceError(topic)).await
+    }
+
     pub(crate) fn lookup<T: DeserializeOwned>(&self, lookup: &Lookup) -> Result<T, Error> {
         let request = Message::new(lookup);
         if let Some(answer) = self

@@ -1,6 +1,7 @@
 //! The plans and operators of streams without state.
 
 pub(crate) mod compile;
+mod input;
 pub(crate) mod operator;
 pub(crate) mod record_time;
 pub(crate) mod rekey;

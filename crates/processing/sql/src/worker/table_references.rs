@@ -1,5 +1,5 @@
 //! Rewrites the tables after `FROM`. `public.t` becomes `t`, so that both have the same plan. Under
-//! a `*`, a table of `CREATE TABLE` loses the metadata columns that the statement does not name.
+//! a `*`, a table loses the metadata columns that the statement does not name.
 //! A topic with a schema has `_value` only for a statement that needs it, and never under a `*`.
 
 use crate::Error;
@@ -18,12 +18,13 @@ use datafusion::sql::sqlparser::ast::{
     WildcardAdditionalOptions,
 };
 use datafusion::sql::sqlparser::parser::Parser;
-use millstream_schema::layout::{METADATA, RAW_VALUE, VALUE};
+use millstream_schema::layout::{METADATA, RAW_VALUE, TYPED_KEY, VALUE, key_schema};
 use millstream_sql_dialect::walk::{walk, walk_mut};
 use millstream_sql_dialect::{
-    LATEST_SUFFIX, Planned, Postgres, Targets, identifier, merge_using_columns, resolve_names,
-    unsupported,
+    LATEST_SUFFIX, Planned, Postgres, Semantics, Targets, identifier, merge_using_columns,
+    resolve_names, unsupported,
 };
+use millstream_upgrade::Meaning;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
@@ -49,9 +50,10 @@ impl Context {
         // A plain view is planned in the middle of the statement that reads it.
         let adds_value = &self.bindings.adds_value;
         let outer = adds_value.swap(false, Ordering::Relaxed);
+        let meaning = Semantics::meaning_in(state);
         let planning = async {
             let mut first = statement.clone();
-            let names_value = rewrite(&mut first, self, purpose)?;
+            let names_value = rewrite(&mut first, self, purpose, meaning)?;
             let planned = self.functions.plan(state, first, targets).await;
             // A statement that is valid without further columns keeps its meaning.
             if planned.is_ok() || !names_value {
@@ -59,7 +61,7 @@ impl Context {
             }
             resolve_names(state, &mut statement).await?;
             adds_value.store(true, Ordering::Relaxed);
-            rewrite(&mut statement, self, purpose)?;
+            rewrite(&mut statement, self, purpose, meaning)?;
             self.functions.plan(state, statement, targets).await
         };
         let planned = Box::pin(planning).await;
@@ -73,9 +75,16 @@ impl Context {
 }
 
 /// Returns whether the statement names `_value` or `_raw_value`.
-fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) -> Result<bool, Error> {
+fn rewrite(
+    statement: &mut Statement,
+    context: &Context,
+    purpose: Purpose,
+    meaning: Meaning,
+) -> Result<bool, Error> {
     let sql = match statement {
-        Statement::Explain(explain) => return rewrite(&mut explain.statement, context, purpose),
+        Statement::Explain(explain) => {
+            return rewrite(&mut explain.statement, context, purpose, meaning);
+        }
         Statement::Statement(sql) => sql,
         _ => return Ok(false),
     };
@@ -99,6 +108,7 @@ fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) -> Re
     }
     let mut rewriter = Rewriter {
         context,
+        meaning,
         usage,
         scopes: Vec::new(),
         has_wildcard: Vec::new(),
@@ -118,12 +128,14 @@ struct Usage {
     has_distinct: bool,
     has_locks: bool,
     names_value: bool,
+    names_typed_key: bool,
 }
 
 impl Usage {
     fn reveal(&mut self, column: &str) {
         self.names_value |=
             column.eq_ignore_ascii_case(VALUE) || column.eq_ignore_ascii_case(RAW_VALUE);
+        self.names_typed_key |= column.eq_ignore_ascii_case(TYPED_KEY);
         self.hidden.retain(|one| !one.eq_ignore_ascii_case(column));
     }
 
@@ -208,6 +220,7 @@ struct Scope {
 
 struct Rewriter<'a> {
     context: &'a Context,
+    meaning: Meaning,
     usage: Usage,
     scopes: Vec<Scope>,
     /// One entry per enclosing `SELECT`.
@@ -236,15 +249,24 @@ impl Rewriter<'_> {
     /// Returns the subquery that replaces a table with hidden columns.
     fn narrowed(&self, name: &ObjectName, table: &str) -> Option<Box<Query>> {
         let topic = table.trim_end_matches(LATEST_SUFFIX);
+        let schemas = self.context.schemas.as_ref();
         if self.has_wildcard.last() != Some(&true)
             || self.usage.hidden.is_empty()
             || self.context.materialized.spec(topic).is_some()
-            || !is_declared_table(topic, self.context.schemas.as_ref())
+            || !is_declared_table(topic, schemas)
+                && self.context.table_key(topic, self.meaning).is_empty()
             || self.context.log.topic(topic).is_none()
         {
             return None;
         }
-        let hidden = self.usage.hidden.join(", ");
+        let mut hidden = self.usage.hidden.clone();
+        if self.meaning >= Meaning::TABLES
+            && !self.usage.names_typed_key
+            && key_schema(topic, schemas).is_some()
+        {
+            hidden.push(TYPED_KEY);
+        }
+        let hidden = hidden.join(", ");
         Parser::new(&Postgres)
             .try_with_sql(&format!("SELECT * EXCLUDE ({hidden}) FROM {name}"))
             .and_then(|mut parser| parser.parse_query())

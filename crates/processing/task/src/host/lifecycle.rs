@@ -96,7 +96,9 @@ impl Host {
     ) -> Result<Deployment, Error> {
         lifecycle::check_name(&key)?;
         let mut spec = self.restore_secrets(key.kind, spec, current)?;
-        self.kind(key.kind)?.complete(&mut spec).await?;
+        let kind = self.kind(key.kind)?;
+        kind.complete(&mut spec).await?;
+        kind.set_meaning(&mut spec, current.map(|it| &it.spec), self.newest_meaning());
         Ok(lifecycle::deploy(current, key, spec))
     }
 

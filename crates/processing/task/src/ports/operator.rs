@@ -269,6 +269,16 @@ pub trait Kind: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Adds the version of meaning to a spec with SQL that replaces the spec `current`.
+    fn set_meaning(
+        &self,
+        spec: &mut serde_json::Value,
+        current: Option<&serde_json::Value>,
+        newest: millstream_upgrade::Meaning,
+    ) {
+        let _ = (spec, current, newest);
+    }
+
     /// Validates a spec before it is stored, as far as possible without running it.
     async fn validate(&self, deployment: &Deployment) -> Result<(), Error>;
 

@@ -256,6 +256,11 @@ impl crate::Host {
         }
     }
 
+    /// Returns the reason why a topic lacks rows or changes of its source's table, with the remedy.
+    pub async fn source_error(&self, topic: TopicId) -> Option<String> {
+        self.context().cuts.positions.rows_error(topic).await
+    }
+
     /// Returns the name of the database source of each topic that has one.
     pub async fn database_sources(&self) -> BTreeMap<TopicId, String> {
         self.context().cuts.sources().await

@@ -93,6 +93,13 @@ impl SourceHandle {
         Ok(self.job.context.topics.declare_key(topic, columns).await?)
     }
 
+    /// Returns whether a topic has a declared key.
+    #[must_use]
+    pub fn is_table(&self, topic: &str) -> bool {
+        let topic = self.job.context.topics.topic(topic);
+        topic.is_some_and(|it| it.is_table())
+    }
+
     /// Returns the name of an output topic.
     ///
     /// # Errors
@@ -183,6 +190,12 @@ impl SourceHandle {
     #[must_use]
     pub fn has_safe_defaults(&self) -> bool {
         self.job.context.store.feature_level() >= millstream_upgrade::LEVEL_OF_SAFE_DEFAULTS
+    }
+
+    /// Returns whether a position may have the fields of the feature level of tables.
+    #[must_use]
+    pub fn has_tables(&self) -> bool {
+        self.job.context.store.feature_level() >= millstream_upgrade::LEVEL_OF_TABLES
     }
 
     /// Waits for `duration`, or until a user waits for a barrier. The reader must have returned all

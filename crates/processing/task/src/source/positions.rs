@@ -99,6 +99,17 @@ impl Positions {
         })
     }
 
+    /// Returns the error that a position has for the readers of a topic's rows: that of
+    /// [`Self::query_error`], or the one in its field `held_topics`.
+    pub async fn rows_error(&self, topic: millstream_types::TopicId) -> Option<String> {
+        let cache = self.known().await;
+        let id = topic.to_string();
+        cache.positions.values().find_map(|position| {
+            let mut fields = ["incomplete_topics", "held_topics"].into_iter();
+            fields.find_map(|field| Some(position[field][&id].as_str()?.to_owned()))
+        })
+    }
+
     /// Returns the keys with this suffix and a value that are readable without a wait.
     pub async fn known_keys(&self, suffix: &str) -> Vec<String> {
         let cache = self.known().await;

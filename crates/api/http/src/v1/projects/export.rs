@@ -73,6 +73,10 @@ async fn export(
             // Each deploy sets them, and another cluster has other ids.
             fields.remove("schema_ids");
         }
+        // The node chooses the version of meaning of an alert's query.
+        if let Some(fields) = object.spec.as_object_mut() {
+            fields.remove("meaning");
+        }
         export.objects.push(object);
     }
     Ok(Json(export))

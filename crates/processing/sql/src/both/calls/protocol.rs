@@ -50,6 +50,7 @@ pub(crate) enum Lookup {
 pub(crate) enum Read {
     Bounds(TopicPartition),
     WholeBounds(Vec<TopicPartition>),
+    SourceError(millstream_types::TopicId),
     LogEnd(TopicPartition),
     Compaction(TopicPartition),
     Batches(TopicPartition, Offset, usize),

@@ -50,11 +50,11 @@ impl fmt::Debug for WithViews {
 
 impl CatalogProvider for WithViews {
     fn schema_names(&self) -> Vec<String> {
-        Catalog(self.0.context.clone()).schema_names()
+        Catalog(self.0.context.clone(), self.0.meaning).schema_names()
     }
 
     fn schema(&self, name: &str) -> Option<Arc<dyn SchemaProvider>> {
-        let topics = Catalog(self.0.context.clone()).schema(name)?;
+        let topics = Catalog(self.0.context.clone(), self.0.meaning).schema(name)?;
         Some(if name == PUBLIC {
             Arc::new(PublicSchema {
                 topics,

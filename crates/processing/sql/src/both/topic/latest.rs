@@ -33,8 +33,10 @@ use futures::{TryFutureExt, TryStreamExt, stream};
 use millstream_schema::key_identity::KeyIdentity;
 use millstream_schema::layout::{KEY, Part, Rows, TYPED_KEY};
 use millstream_schema::primary_key::primary_key;
+use millstream_sql_dialect::CHANGES_SUFFIX;
 use millstream_task::TopicView;
 use millstream_types::ErrorKind;
+use millstream_upgrade::Meaning;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -44,12 +46,13 @@ pub(crate) const LEADING_COLUMNS: [Part; 3] = [Part::Key, Part::Timestamp, Part:
 const LARGE_ROW_BYTES: usize = 1 << 10;
 
 impl TopicTable {
-    /// Returns the columns of the primary key of a source's table or of `CREATE TABLE`, or none.
+    /// Returns the columns that identify a row of `latest()`, or none. A source's key schema names
+    /// them also where no table is declared, as in the first version of meaning.
     pub(crate) fn declared_key(&self) -> Vec<String> {
         let keys = self.layout.keys.as_ref();
         match keys.filter(|keys| keys.source_text().is_some()) {
             Some(keys) => keys.fields().iter().map(|it| it.name.clone()).collect(),
-            None => primary_key(&self.topic.name, self.context.schemas.as_ref()),
+            None => (self.context).table_key(&self.topic.name, self.context.semantics.meaning),
         }
     }
 }
@@ -99,10 +102,17 @@ impl LatestTable {
     /// Fails or warns if rows can be missing.
     pub(crate) async fn check(context: &Context, topic: &TopicView) -> Result<(), Error> {
         context.check_if_view(topic).await?;
+        context.check_source(topic).await?;
         for partition in topic.topic_partitions() {
-            if context.log.bounds(partition).await?.is_truncated() {
-                context.counters.warn(vec![topic.truncation_warning()]);
+            if !context.log.bounds(partition).await?.is_truncated() {
+                continue;
             }
+            let meaning = context.semantics.meaning;
+            if meaning >= Meaning::TABLES && !context.table_key(&topic.name, meaning).is_empty() {
+                let reason = lost_rows(&topic.name);
+                return Err(Error::Invalid { reason });
+            }
+            context.counters.warn(vec![topic.truncation_warning()]);
         }
         Ok(())
     }
@@ -180,6 +190,15 @@ impl TableProvider for LatestTable {
         let scan = IndexScan::new(table, context.clone(), columns, Some(Arc::new(scan))).await?;
         scan.plan(state, filters)
     }
+}
+
+/// Returns the error about a table whose first records are deleted.
+pub(crate) fn lost_rows(table: &str) -> String {
+    format!(
+        "the table {table:?} has lost records through retention or a client's deletion, so rows can be missing; \"{table}{CHANGES_SUFFIX}\" has the remaining records. \
+         To copy a captured table again, pause its connector, delete the topic and resume. \
+         To go on with the remaining rows, run `millstream topic alter {table} --config primary.key=`, and read them with latest({table:?})"
+    )
 }
 
 async fn is_large(table: &TopicTable) -> Result<bool, Error> {

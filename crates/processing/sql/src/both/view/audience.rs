@@ -87,8 +87,13 @@ impl StreamSpec {
             return Ok(());
         };
         for input in &state.record_inputs {
+            // Only `"table$changes"` has the records of a table, and its name shows the intent.
             let is_table = context.log.topic(input).is_some_and(|it| it.is_compacted())
-                && context.materialized.spec(input).is_none();
+                && context.materialized.spec(input).is_none()
+                && (context
+                    .table_key(input, context.semantics.meaning)
+                    .is_empty()
+                    || !state.view_meanings.is_empty());
             let columns = self.read_columns.get(input);
             let means_records = columns.is_some_and(|it| it.contains(OFFSET))
                 || state.version_inputs.contains(input);

@@ -1,6 +1,7 @@
 //! Definitions that a materialized view keeps from the time of its statement: the queries of plain
 //! views, and the columns of other materialized views. Later changes cannot alter its plan.
 
+use crate::both::catalog::Catalog;
 use crate::both::query::Context;
 use crate::both::topic::inferred::SampledTypes;
 use crate::worker::stream::wildcard;
@@ -41,6 +42,8 @@ pub(crate) struct Bindings {
     pub(crate) meanings: Mutex<BTreeMap<String, Meaning>>,
     /// Schema ids of a stored query, by subject.
     pub(crate) schema_ids: BTreeMap<String, Option<i32>>,
+    /// Whether each input of a stored query was a table at its statement, by name.
+    pub(crate) are_tables: BTreeMap<String, bool>,
     /// Planned plain views. They refer to the context, so the planner must clear them.
     pub(crate) tables: Mutex<BTreeMap<String, Arc<dyn TableProvider>>>,
 }
@@ -49,7 +52,7 @@ pub(crate) struct Bindings {
 pub(crate) fn plan_views<'a>(
     state: &'a SessionState,
     statement: &'a Statement,
-    context: &'a Context,
+    context: &'a Arc<Context>,
     depth: usize,
 ) -> BoxFuture<'a, Result<(), DataFusionError>> {
     Box::pin(async move {
@@ -68,11 +71,9 @@ pub(crate) fn plan_views<'a>(
             let mut inner = parse_continuous_query(&query)?;
             plan_views(state, &inner, context, depth + 1).await?;
             let meaning = context.bindings.meanings.lock().get(name).copied();
-            let semantics = context
-                .semantics
-                .with(meaning.unwrap_or(context.semantics.meaning));
+            let meaning = meaning.unwrap_or(context.semantics.meaning);
             let mut own = Box::new(state.clone());
-            semantics.configure(&mut own);
+            Catalog(context.clone(), meaning).install(&mut own);
             let state = own.as_ref();
             name_columns(state, &mut inner).await?;
             if context.materialized.spec(name).is_some() {

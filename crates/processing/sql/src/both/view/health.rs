@@ -54,6 +54,8 @@ enum Failure {
     PausedRename,
     /// The task runs, but the query fails on this number of rows.
     Rows(u64),
+    /// The source of an input reports this error.
+    Source(String),
     /// Neither the owner nor the last checkpoint is available.
     Unknown(millstream_task::Error),
 }
@@ -138,6 +140,15 @@ impl Context {
         Ok(())
     }
 
+    /// Refuses the rows of a captured table that its source holds back.
+    pub(crate) async fn check_source(&self, topic: &TopicView) -> Result<(), Error> {
+        let error = self
+            .log
+            .source_error(&topic.name, &self.materialized)
+            .await?;
+        error.map_or(Ok(()), |reason| Err(Error::Invalid { reason }))
+    }
+
     /// Checks that retention has deleted no rows. The view's task does so too, but not while it is
     /// paused.
     async fn complete_bounds(
@@ -188,6 +199,12 @@ impl Context {
                 }
                 if stored.state == DeploymentState::Running {
                     open.extend_from_slice(spec.inputs());
+                    for input in spec.inputs() {
+                        let error = self.log.source_error(input, &self.materialized).await;
+                        if let Ok(Some(error)) = error {
+                            found.failure = Some((spec.name.clone(), Failure::Source(error)));
+                        }
+                    }
                 }
             }
         }
@@ -289,6 +306,11 @@ impl Failure {
                 reason: format!(
                     "the materialized view {name:?} has no result, because {cause} is paused and its rows still have the old names of its columns; \
                      run `millstream stream resume {view}`"
+                ),
+            },
+            Self::Source(error) => Error::Invalid {
+                reason: format!(
+                    "the materialized view {name:?} has no result at the moment, because {error}. To read its last rows, run `millstream stream pause {view}`"
                 ),
             },
             Self::Unknown(error) => unavailable(format!(

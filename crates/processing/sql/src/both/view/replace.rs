@@ -162,6 +162,51 @@ impl StreamSpec {
         Ok(())
     }
 
+    /// Refuses a new stream or view over a table that has lost records, unless it allows that.
+    ///
+    /// # Errors
+    /// Retention or a client has deleted the first records of a table.
+    pub async fn check_tables(&self, topics: &dyn Topics) -> Result<(), Error> {
+        let states = self
+            .state
+            .iter()
+            .filter(|it| !it.options.allows_history_loss);
+        for input in states.flat_map(|state| &state.table_inputs) {
+            if let Some(table) = topics
+                .topic(input)
+                .filter(millstream_task::TopicView::is_table)
+                && topics.has_lost_start(&table).await?
+            {
+                let reason = format!(
+                    "{}, or create the {} WITH (allow_history_loss = true)",
+                    crate::both::topic::latest::lost_rows(input),
+                    self.noun()
+                );
+                return Err(Error::Invalid { reason });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the inputs whose records `old` has read under an earlier version of meaning, and of
+    /// which this query reads the current rows.
+    #[must_use]
+    pub fn new_tables(&self, old: &Self) -> Vec<String> {
+        let (Some(state), Some(old_state)) = (&self.state, &old.state) else {
+            return Vec::new();
+        };
+        if old.semantics.meaning == self.semantics.meaning
+            && old_state.view_meanings == state.view_meanings
+        {
+            return Vec::new();
+        }
+        let mut tables = state.table_inputs.clone();
+        tables
+            .retain(|it| old_state.record_inputs.contains(it) && !state.record_inputs.contains(it));
+        tables.dedup();
+        tables
+    }
+
     /// Returns a warning for each table of a new computation whose topic has lost its start, and
     /// for each topic of versions that compaction thins out.
     pub async fn truncation_warnings(&self, topics: &dyn Topics) -> Vec<String> {

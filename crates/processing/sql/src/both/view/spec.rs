@@ -53,6 +53,19 @@ pub struct StateSpec {
     pub(crate) origin: Option<serde_json::Value>,
 }
 
+impl StateSpec {
+    /// Returns for each input that is read in only one way whether that is by key. A declaration
+    /// that comes or goes later must not change the plan.
+    pub(crate) fn are_tables(&self) -> BTreeMap<String, bool> {
+        let all = self.table_inputs.iter().chain(&self.record_inputs);
+        let ways = all.filter_map(|input| {
+            let is_table = self.table_inputs.contains(input);
+            (is_table != self.record_inputs.contains(input)).then(|| (input.clone(), is_table))
+        });
+        ways.collect()
+    }
+}
+
 /// Properties of the topic of a materialized view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewSpec {

@@ -1,7 +1,7 @@
 //! Compiles the query of a stream to a chain of filters and projections over the rows of one topic.
 
 use super::same_key::SameKey;
-use super::{record_time, wildcard};
+use super::{input, record_time, wildcard};
 use crate::Error;
 use crate::both::query::Context;
 use crate::both::session::Purpose;
@@ -29,9 +29,10 @@ use millstream_dataflow::{Unnest, with_marks};
 use millstream_schema::layout::{Layout, TIMESTAMP};
 use millstream_schema::{Encoder, keyword};
 use millstream_sql_dialect::{
-    LATEST_SUFFIX, guard_condition, guard_expression, is_encoded, name_columns,
+    CHANGES_SUFFIX, LATEST_SUFFIX, guard_condition, guard_expression, is_encoded, name_columns,
     parse_continuous_query, resolve_names, typed_column, unsupported,
 };
+use millstream_upgrade::Meaning;
 use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -64,14 +65,21 @@ pub(crate) enum Step {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Target {
     View,
-    Stream,
+    Stream {
+        has_lateness: bool,
+    },
     /// A client that follows the query. Its columns have the names that any other query has.
     Follower,
 }
 
 impl Target {
-    pub(crate) const fn stored(is_view: bool) -> Self {
-        if is_view { Self::View } else { Self::Stream }
+    pub(crate) const fn stored(is_view: bool, options: &StateOptions) -> Self {
+        let has_lateness = options.lateness_ms.is_some();
+        if is_view {
+            Self::View
+        } else {
+            Self::Stream { has_lateness }
+        }
     }
 }
 
@@ -101,13 +109,8 @@ pub(crate) async fn spec(
     context: &Arc<Context>,
 ) -> Result<StreamSpec, Error> {
     let header = Header::parse(sql)?;
-    let plan = logical(
-        state,
-        &header.query,
-        context,
-        Target::stored(header.is_view),
-    )
-    .await?;
+    let target = Target::stored(header.is_view, &header.state);
+    let plan = logical(state, &header.query, context, target).await?;
     refuse_encoded(&plan)?;
     let mut spec = if header.is_view
         || PlanCounts::of(&plan)?.needs_state(header.state.lateness_ms.is_some())
@@ -162,7 +165,8 @@ fn history_inputs(plan: &LogicalPlan) -> Result<Vec<String>, Error> {
     let _ = plan.apply_with_subqueries(|node| {
         if let LogicalPlan::TableScan(scan) = node {
             let name = scan.table_name.table();
-            names.insert(name.trim_end_matches(LATEST_SUFFIX).to_owned());
+            let name = name.trim_end_matches(LATEST_SUFFIX);
+            names.insert(name.trim_end_matches(CHANGES_SUFFIX).to_owned());
         }
         Ok(TreeNodeRecursion::Continue)
     });
@@ -185,7 +189,9 @@ pub(crate) async fn program(
     context: &Arc<Context>,
 ) -> Result<Program, Error> {
     let target = if context.bindings.is_stored {
-        Target::Stream
+        Target::Stream {
+            has_lateness: false,
+        }
     } else {
         Target::Follower
     };
@@ -206,7 +212,7 @@ pub(crate) async fn program(
 pub(crate) async fn logical(
     state: &SessionState,
     query: &str,
-    context: &Context,
+    context: &Arc<Context>,
     target: Target,
 ) -> Result<LogicalPlan, Error> {
     let is_view = target == Target::View;
@@ -235,13 +241,20 @@ pub(crate) async fn logical(
         }
         // The columns of `*` depend on those of natural joins.
         resolve_names(state, &mut statement).await?;
-        wildcard::narrow(&mut statement, context, target == Target::Stream);
+        wildcard::narrow(
+            &mut statement,
+            context,
+            matches!(target, Target::Stream { .. }),
+        );
         let purpose = if is_view {
             Purpose::Read
         } else {
             Purpose::Stream
         };
-        let plan = context.plan(state, statement, purpose).await?;
+        let mut plan = context.plan(state, statement, purpose).await?;
+        if !is_view && context.semantics.meaning >= Meaning::TABLES {
+            plan = input::read_changes(plan, target == Target::Stream { has_lateness: true })?;
+        }
         if !sets_time || !plan.schema().has_column_with_unqualified_name(TIMESTAMP) {
             return Ok(plan);
         }
@@ -277,7 +290,7 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
     let view = provider
         .downcast_ref::<ViewTable>()
         .map(|view| view.table.as_ref());
-    // A stream reads the changes of a table with a primary key.
+    // In the first version of meaning, the input of a stream is still planned as a table.
     let keyed = provider
         .downcast_ref::<LatestTable>()
         .map(|latest| &latest.table)

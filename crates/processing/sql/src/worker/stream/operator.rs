@@ -105,6 +105,7 @@ impl Program {
                     deleted_keys,
                     values,
                     times,
+                    reports_deletes: self.layout.has_operation(),
                 },
             )],
             failures: failures

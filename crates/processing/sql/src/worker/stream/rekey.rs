@@ -59,6 +59,8 @@ pub(crate) struct Encoded {
     pub(crate) deleted_keys: Option<BinaryColumn>,
     pub(crate) values: BinaryColumn,
     pub(crate) times: RecordTimes,
+    /// Set if a tombstone becomes an event with a value, as in a stream of `"table$changes"`.
+    pub(crate) reports_deletes: bool,
 }
 
 /// Returns a record for each value. The parts that `encoded` lacks come from the input record that
@@ -69,10 +71,8 @@ pub(crate) fn output(input: &Columns, sources: &[u32], encoded: &Encoded) -> Out
     let mut output = Output::default();
     for (row, source) in sources.iter().enumerate() {
         let index = *source as usize;
-        let value = input
-            .values
-            .get(index)
-            .and_then(|_| encoded.values.get(row));
+        let has_value = encoded.reports_deletes || input.values.get(index).is_some();
+        let value = encoded.values.get(row).filter(|_| has_value);
         let key = match (keys, value) {
             (None, _) => input.keys.get(index),
             (Some(keys), Some(_)) => keys.get(row),

@@ -12,7 +12,7 @@ use datafusion::sql::sqlparser::ast::{
 use millstream_schema::layout::{
     HEADERS, KEY, OFFSET, PARTITION, QUARANTINE_SUFFIX, TIMESTAMP, TYPED_KEY, key_schema,
 };
-use millstream_sql_dialect::{LATEST_SUFFIX, identifier, merge_using_columns};
+use millstream_sql_dialect::{CHANGES_SUFFIX, LATEST_SUFFIX, identifier, merge_using_columns};
 use std::collections::BTreeSet;
 
 /// A topic after FROM.
@@ -257,6 +257,7 @@ fn relation(factor: &TableFactor, context: &Context) -> Option<Relation> {
     let name = last_name(name).filter(|name| context.materialized.spec(name).is_none())?;
     let topic = context.log.topic(
         name.trim_end_matches(LATEST_SUFFIX)
+            .trim_end_matches(CHANGES_SUFFIX)
             .trim_end_matches(HISTORY_SUFFIX)
             .trim_end_matches(QUARANTINE_SUFFIX),
     )?;

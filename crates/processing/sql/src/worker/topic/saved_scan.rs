@@ -40,7 +40,7 @@ struct SavedPartition {
 
 impl SavedScan {
     pub(crate) fn of(exec: &TopicExec) -> Option<Self> {
-        let first = exec.scans.first()?;
+        let first = exec.scans.first().filter(|it| !it.layout.has_operation())?;
         Some(Self::new(
             &first.layout,
             first.projection.clone(),

@@ -18,7 +18,7 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use millstream_dataflow::{self as dataflow, Changes, ColumnTimes, Emit, Key, Options, Program};
 use millstream_schema::{key_subject, keyword, value_subject};
-use millstream_sql_dialect::{as_of_versions, check_distinct, unsupported};
+use millstream_sql_dialect::{CHANGES_SUFFIX, as_of_versions, check_distinct, unsupported};
 use millstream_task::{StateLayout, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan};
 use millstream_upgrade::state::digest;
 use std::any::Any;
@@ -60,7 +60,8 @@ impl PlanCounts {
                 counts.versions.extend(Self::of(versions)?.names);
             }
             if let LogicalPlan::TableScan(scan) = node {
-                counts.names.push(scan.table_name.table().to_owned());
+                let name = scan.table_name.table().trim_end_matches(CHANGES_SUFFIX);
+                counts.names.push(name.to_owned());
                 let provider = source_as_provider(&scan.source)?;
                 let provider: &dyn Any = provider.as_ref();
                 let is_table = provider.is::<LatestTable>()
@@ -303,13 +304,14 @@ impl Engine {
         let state = self.session(&context)?;
         let query = spec.query.clone();
         let is_view = spec.view.is_some();
+        let target = Target::stored(is_view, &stored.options);
         let options = stored
             .options
             .dataflow_options(&spec.name, &stored.input_times);
         let compiled = self.runtime().compute.run(async move {
             program(
                 &state,
-                &logical(&state, &query, &context, Target::stored(is_view)).await?,
+                &logical(&state, &query, &context, target).await?,
                 options,
                 is_view,
                 &context,

@@ -102,6 +102,11 @@ impl DataflowOperator {
             deleted_keys: None,
             values: RowEncoder::JSON.encode(&rows)?,
             times,
+            reports_deletes: self
+                .program
+                .sources
+                .iter()
+                .any(|it| it.layout.has_operation()),
         };
         Ok(rekey::output(input, inputs, &encoded))
     }
