@@ -4,6 +4,7 @@
 //! The [`plan`] shows the scope with its losses, once the [`history`] of the inputs has proved
 //! sufficient. A [`run`] is stored in the metadata, and the controller advances it.
 
+mod erasures;
 mod history;
 pub mod plan;
 pub mod run;

@@ -1,5 +1,6 @@
 //! The plan of a reprocessing: its scope in words, with the losses that the user must accept.
 
+use super::erasures;
 use super::history::{self, has_table};
 use super::scope::{Member, Part, Pipeline, Scope};
 use crate::Node;
@@ -7,9 +8,7 @@ use millstream_access::{Caller, Intent, Right};
 use millstream_operations::GroupDetail;
 use millstream_task::function_spec::FunctionSpec;
 use millstream_task::object::{Graph, Harm, Loss};
-use millstream_task::{
-    DeploymentKey, DeploymentSpec, DeploymentState, Error, LakeSpec, RecordCount, State,
-};
+use millstream_task::{DeploymentKey, DeploymentSpec, DeploymentState, Error, RecordCount, State};
 use millstream_types::ErrorKind;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,8 +46,8 @@ pub struct Line {
 pub struct Facts {
     /// Records in the log of each topic that exists.
     pub records: BTreeMap<String, RecordCount>,
-    /// Topics with an Iceberg table, each with whether rows were erased there.
-    pub tables: BTreeMap<String, bool>,
+    /// Topics with an Iceberg table.
+    pub tables: BTreeSet<String>,
     /// Visible consumer groups that read a replaced topic.
     pub groups: Vec<String>,
     pub stopped: BTreeSet<String>,
@@ -92,6 +91,9 @@ pub async fn make(
     if let Some(reason) = history::refusal(node, &pipeline, &scope).await? {
         return Err(refuse(reason));
     }
+    let erased = erasures::check(node, &pipeline, &scope)
+        .await?
+        .map_err(refuse)?;
     let mut groups = groups_of(node, &scope).await?;
     for name in request.kept("group/") {
         let group = groups.iter().find(|group| group.row.group == name);
@@ -111,6 +113,7 @@ pub async fn make(
     if caller.is_some() {
         facts.add_topics(node, &pipeline, &scope).await?;
         facts.losses = history::losses(node, &pipeline, &scope).await?;
+        facts.losses.extend(erased);
         for sink in scope.members.iter().filter(|it| !it.refilled.is_empty()) {
             let tables = Vec::from_iter(sink.refilled.iter().map(|name| format!("topic/{name}")));
             let checked = node.host.check_refill(&sink.key, &tables, &[]).await;
@@ -206,7 +209,7 @@ impl Plan {
         {
             "runs again".to_owned()
         } else {
-            let has_table = inputs.iter().any(|it| facts.tables.contains_key(*it));
+            let has_table = inputs.iter().any(|it| facts.tables.contains(*it));
             let older = if has_table {
                 ", and older ones in the table"
             } else {
@@ -240,11 +243,6 @@ impl Plan {
                     facts.count(&[topic])
                 );
                 self.lose(&id, Harm::Deleted, &text);
-                if table == Some(&true) {
-                    self.warnings.insert(format!(
-                        "rows that were erased in the table of {id} can return; erase them in the inputs too, or again afterwards"
-                    ));
-                }
             }
         }
     }
@@ -380,15 +378,7 @@ impl Facts {
                     .await?;
             }
             if has_table(&topic) {
-                let writer = LakeSpec::key(&topic.name);
-                let lake = node
-                    .host
-                    .cluster_status_of(&writer)
-                    .await
-                    .and_then(|it| it.lake);
-                // A writer that does not answer cannot rule it out.
-                let has_erased = lake.is_none_or(|lake| lake.content.has_erased);
-                self.tables.insert(topic.name.clone(), has_erased);
+                self.tables.insert(topic.name.clone());
             }
             self.records.insert(topic.name, count);
         }

@@ -59,7 +59,7 @@ impl Commits {
     ) -> Self {
         Self {
             runtime,
-            topics,
+            topics: topics.for_maker().unwrap_or(topics),
             time_max,
             transaction: Mutex::default(),
             table_locks: parking_lot::Mutex::default(),

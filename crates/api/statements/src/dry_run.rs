@@ -105,10 +105,10 @@ impl Statements {
         &self,
         client: &Client,
         sql: &str,
-        table: CreateTable,
+        mut table: CreateTable,
         change: &mut Change,
     ) -> Result<(), Error> {
-        let name = &table.name;
+        let name = &table.name.clone();
         identify(change, TABLE, name);
         if !has_columns(sql) {
             return Err(invalid(format!(
@@ -122,6 +122,12 @@ impl Statements {
         let request = for_new_table(&Request::new(sql));
         let rows = self.rows(client, &request, &table.query, Destination::Topic);
         let columns = rows.await?.schema;
+        if client.caller.may(Right::Describe(name)) {
+            let unlimited = table.keep_unlimited(self.streams.lookup.as_ref());
+            change.effects.extend(unlimited.iter().map(|column| {
+                format!("keeps the column {column} without a length, because its rows can be longer; to get one, declare a table with another name")
+            }));
+        }
         let mut schema = table_schema(&table, &columns)?;
         if let Some(declared) = schema
             .as_mut()

@@ -133,7 +133,13 @@ impl Statements {
             .caller
             .command(TAG, Target::new(SQL_FUNCTION, name), put)
             .await?;
-        Ok(done(TAG, format!("function {name} created")))
+        let statement = function.statement();
+        Ok(
+            self.created(client, (TAG, &format!("function {name}")), |spec| {
+                (spec.functions.iter())
+                    .any(|copy| copy.name == *name && copy.statement() != statement)
+            }),
+        )
     }
 
     pub(crate) async fn drop_function(

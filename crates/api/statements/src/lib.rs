@@ -25,6 +25,7 @@ mod records;
 mod remainders;
 mod requests;
 mod saved_views;
+mod stale_copies;
 mod streams;
 mod system;
 mod tables;

@@ -131,7 +131,12 @@ impl Statements {
             .caller
             .command(TAG, Target::new("view", name), put)
             .await?;
-        Ok(done(TAG, format!("view {name} created")))
+        Ok(
+            self.created(client, (TAG, &format!("view {name}")), |spec| {
+                spec.copied_views()
+                    .any(|(other, copy)| other == name && *copy != view.query)
+            }),
+        )
     }
 
     pub(crate) async fn drop_view(

@@ -12,7 +12,7 @@ impl Router {
     /// Returns a router for the tasks of a deployment, whose writes carry the owner epoch.
     #[must_use]
     pub fn for_owner(&self, ownership: Ownership) -> Self {
-        Self(self.0.clone(), Some(Arc::new(ownership)))
+        Self(self.0.clone(), Some(Arc::new(ownership)), self.2)
     }
 
     /// Returns the ownership for a write of this router, unless it has ended.

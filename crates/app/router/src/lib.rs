@@ -28,6 +28,7 @@ mod retention;
 mod router;
 mod segments;
 mod serving;
+mod table_keys;
 mod tiering;
 mod topic_changes;
 mod topics;

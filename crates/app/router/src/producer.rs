@@ -141,6 +141,7 @@ impl LogProducer {
 #[async_trait]
 impl Producer for LogProducer {
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
+        self.log.check_keys(partition, records)?;
         let next = self.sequence_of(partition);
         let mut sequence = next.lock().await;
         let (call, after) = self.call(partition, records, *sequence)?;

@@ -4,6 +4,7 @@ use crate::Failure;
 use crate::conditional_appends::LastAppends;
 use crate::error::{partition_error, unavailable};
 use crate::queues::OpenQueues;
+use crate::table_keys::Role;
 use crate::topic_changes::TopicChanges;
 use crate::waits::Waits;
 use futures::future::BoxFuture;
@@ -44,7 +45,11 @@ pub struct Deps {
 
 /// The partitions and groups of the whole cluster. Clones share their connections.
 #[derive(Clone)]
-pub struct Router(pub(crate) Arc<Shared>, pub(crate) Option<Arc<Ownership>>);
+pub struct Router(
+    pub(crate) Arc<Shared>,
+    pub(crate) Option<Arc<Ownership>>,
+    pub(crate) Role,
+);
 
 pub(crate) struct Shared {
     deps: Deps,
@@ -76,6 +81,7 @@ impl Router {
                 deps,
             }),
             None,
+            Role::Other,
         )
     }
 

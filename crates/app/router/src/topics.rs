@@ -11,6 +11,7 @@ use crate::reads::{
     READ_BYTES_MAX, Read,
 };
 use crate::report::partitions_of;
+use crate::table_keys::Role;
 use crate::{Failure, Router, retention};
 use async_trait::async_trait;
 use millstream_metadata::beginnings::SetBeginnings;
@@ -463,7 +464,12 @@ impl Topics for Router {
     }
 
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
+        self.check_keys(partition, records)?;
         self.plain_append(partition, records)?.send(self).await
+    }
+
+    fn for_maker(&self) -> Option<Arc<dyn Topics>> {
+        Some(Arc::new(Self(self.0.clone(), self.1.clone(), Role::Maker)))
     }
 
     async fn append_unless_changed(
@@ -495,10 +501,12 @@ impl Topics for Router {
                 topic: known.name.clone(),
                 partition: PartitionIndex(0),
                 config: known.config.clone(),
+                checks_keys: false,
             };
             // The append also reports a check that is unavailable.
             refused.extend(check.refusals(target, records).await.unwrap_or_default());
         }
+        refused.extend(self.wrong_keys(known, None, records));
         refused.into_iter().collect()
     }
 

@@ -98,6 +98,16 @@ impl PartitionHandle {
         validation_rules(&self.0.log.config(), self.0.runtime.clock.now())
     }
 
+    /// Like [`Self::validation_rules`], for a Kafka producer. A table leaves a missing key to the check
+    /// on produce, which names the right one.
+    #[must_use]
+    pub fn producer_rules(&self) -> ValidationRules {
+        let config = self.0.log.config();
+        let mut rules = validation_rules(&config, self.0.runtime.clock.now());
+        rules.keys_required &= config.primary_key.is_empty();
+        rules
+    }
+
     /// Appends batches that have passed [`millstream_record::check`], and answers according to
     /// `options.acks`. Appends all of them or none.
     ///

@@ -1,5 +1,6 @@
 //! The check on produce. Every append to a topic with `produce.function` or
 //! `produce.schema.validation` passes it on the leader, whatever its protocol or node of origin.
+//! So does each append of a client to a table, for its keys.
 //!
 //! ```text
 //!   append --> check queue --one at a time--> RecordCheck --> the writer's queue
@@ -11,7 +12,7 @@ use crate::config::APPENDS_QUEUED_MAX;
 use crate::partition::Partition;
 use crate::producers::sequenced;
 use crate::writer::{self, Entry};
-use crate::{Error, Partitions};
+use crate::{Error, Origin, Partitions};
 use async_trait::async_trait;
 use millstream_record::{Batch, Columns};
 use millstream_runtime::Publish;
@@ -35,6 +36,8 @@ pub struct CheckTarget {
     pub topic: Arc<str>,
     pub partition: PartitionIndex,
     pub config: Arc<TopicConfig>,
+    /// Set if the batch must have no [`RecordCheck::wrong_keys`].
+    pub checks_keys: bool,
 }
 
 /// Reason why a batch has not passed the check. None of its records is stored.
@@ -60,6 +63,19 @@ pub trait RecordCheck: Send + Sync + 'static {
         target: CheckTarget,
         records: &Columns,
     ) -> Result<Vec<(usize, String)>, CheckError>;
+
+    /// Returns the index of each record whose key a table refuses, with the reason. Without a
+    /// `partition`, each record counts as being in its own. The node's own writers ask before they
+    /// append, because the leader cannot tell them from the table's maker.
+    fn wrong_keys(
+        &self,
+        topic: &str,
+        partition: Option<PartitionIndex>,
+        records: &Columns,
+    ) -> Vec<(usize, String)> {
+        let _ = (topic, partition, records);
+        Vec::new()
+    }
 }
 
 /// The port, which is `None` while the node starts.
@@ -92,8 +108,15 @@ impl Partitions {
 
 /// Returns whether records must go through the queue. After the check was turned off, they still
 /// follow those that are in it.
-pub(crate) fn is_needed(partition: &Partition) -> bool {
-    partition.log.config().checks_records() || partition.check_queue.lock().is_draining
+pub(crate) fn is_needed(partition: &Partition, origin: Origin) -> bool {
+    let config = partition.log.config();
+    config.checks_records()
+        || checks_keys(&config, origin)
+        || partition.check_queue.lock().is_draining
+}
+
+fn checks_keys(config: &TopicConfig, origin: Origin) -> bool {
+    origin == Origin::Client && !config.primary_key.is_empty()
 }
 
 /// Queues an append for its check.
@@ -162,12 +185,14 @@ async fn drain(partition: Arc<Partition>) {
 /// Replaces the batches of an append by those to store.
 async fn check(partition: &Partition, entry: &mut Entry) -> Result<(), CheckError> {
     check_producer(partition, entry)?;
+    let config = partition.log.config();
     let target = CheckTarget {
         topic: partition.topic.clone(),
         partition: partition.id.partition,
-        config: partition.log.config(),
+        checks_keys: checks_keys(&config, entry.origin),
+        config,
     };
-    if !target.config.checks_records() {
+    if !target.config.checks_records() && !target.checks_keys {
         return Ok(());
     }
     let mut ports = partition.record_check.subscribe();

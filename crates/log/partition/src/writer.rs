@@ -46,7 +46,7 @@ pub(crate) struct Entry {
     pub(crate) batches: Vec<Batch>,
     pub(crate) bytes: usize,
     acks: Acks,
-    origin: Origin,
+    pub(crate) origin: Origin,
     /// Epoch that the caller considers current, or `NONE`.
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) guard: Option<Guard>,
@@ -99,7 +99,7 @@ impl Appending {
             answer,
         };
         let is_checked = matches!(origin, Origin::Client | Origin::Internal);
-        let has_turn = if is_checked && record_check::is_needed(partition) {
+        let has_turn = if is_checked && record_check::is_needed(partition, origin) {
             record_check::enqueue(partition, entry)?;
             false
         } else {

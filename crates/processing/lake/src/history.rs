@@ -86,6 +86,19 @@ impl History for Tables {
         Ok(!found.is_empty())
     }
 
+    async fn erased_to(&self, of: &HistoryOf) -> Result<Offset, TaskError> {
+        let snapshot = self.1.lock().await.snapshot(of).await?;
+        let erased_to = |it: Arc<Snapshot>| {
+            Some(
+                it.progress
+                    .partitions
+                    .get(&of.partition.partition)?
+                    .erased_to,
+            )
+        };
+        Ok(snapshot.and_then(erased_to).unwrap_or(Offset::ZERO))
+    }
+
     async fn read(
         &self,
         of: &HistoryOf,

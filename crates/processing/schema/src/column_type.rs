@@ -156,6 +156,16 @@ impl ColumnType {
         matches!(self, Self::Char(_) | Self::VarChar(_) | Self::Text)
     }
 
+    /// Returns the most characters of a text, or of each text in an array.
+    #[must_use]
+    pub fn length(&self) -> Option<u32> {
+        match self {
+            Self::Char(length) | Self::VarChar(length) => Some(*length),
+            Self::Array(item) => item.length(),
+            _ => None,
+        }
+    }
+
     /// Returns whether a column of this type stores the meaning of a text, and not its letters.
     pub const fn parses_text(&self) -> bool {
         !self.is_text()

@@ -10,6 +10,9 @@ use serde_json::{Map, Value, json};
 /// with which readers give it 32 bits. All other integers of a JSON Schema have 64.
 pub const INT32: &str = "millstream.int32";
 
+/// Key in the metadata of a column of `varchar(n)` or `char(n)` whose schema enforces that length.
+pub const LIMITED: &str = "millstream.limited";
+
 /// Returns the text of a JSON Schema. The properties have the order of the columns and are all
 /// nullable.
 #[must_use]
@@ -105,6 +108,14 @@ fn of_field(field: &Field) -> Value {
     let is_digits = kind.is_some_and(|kind| kind.is_number() && kind.shape() == Shape::Text);
     if let Some(comparison) = Comparison::of(field).or(is_digits.then_some(Comparison::Number)) {
         schema[Comparison::KEYWORD] = json!(comparison.name());
+    }
+    if field.metadata().contains_key(LIMITED)
+        && let Some(length) = ColumnType::of(field).length()
+    {
+        match schema.get_mut("items") {
+            Some(items) => items["maxLength"] = json!(length),
+            None => schema["maxLength"] = json!(length),
+        }
     }
     if field.metadata().contains_key(INT32) {
         let maximum = match field.data_type() {

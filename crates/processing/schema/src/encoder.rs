@@ -13,6 +13,10 @@ use base64::prelude::BASE64_STANDARD;
 use millstream_record::BinaryColumn;
 use std::sync::Arc;
 
+/// JSON's `null` as the value of a column of JSON, where a plain `null` is SQL's NULL. Only the spaces
+/// tell them apart, so every other reader of JSON still gets a null. Stored.
+pub const JSON_NULL: &str = "null   ";
+
 /// Encodes rows as JSON objects. Nulls are written too, so all rows have the same fields.
 /// Timestamps (RFC 3339), NaN and infinities are strings, and columns with JSON text are inserted
 /// unchanged.
@@ -24,14 +28,26 @@ impl Encoder {
     /// times have no zeros at the end. Stored: another spelling of a key is another key.
     #[must_use]
     pub fn for_records() -> Self {
-        Self::with(Overrides { is_record: true })
+        Self::with_json_nulls(false)
+    }
+
+    /// Like [`Self::for_records`]. With `keeps_json_nulls`, it writes JSON's `null` as [`JSON_NULL`].
+    #[must_use]
+    pub fn with_json_nulls(keeps_json_nulls: bool) -> Self {
+        Self::with(Overrides {
+            is_record: true,
+            keeps_json_nulls,
+        })
     }
 
     /// Creates the encoder of the values that SQL shows to clients and functions. As in a table or
     /// in CSV, bytes are hexadecimal digits, and instants keep their time zone.
     #[must_use]
     pub fn for_results() -> Self {
-        Self::with(Overrides { is_record: false })
+        Self::with(Overrides {
+            is_record: false,
+            keeps_json_nulls: false,
+        })
     }
 
     fn with(overrides: Overrides) -> Self {
@@ -121,6 +137,7 @@ fn nullable(encoder: &mut NullableEncoder<'_>, row: usize, out: &mut Vec<u8>) {
 #[derive(Debug)]
 struct Overrides {
     is_record: bool,
+    keeps_json_nulls: bool,
 }
 
 impl EncoderFactory for Overrides {
@@ -131,9 +148,15 @@ impl EncoderFactory for Overrides {
         options: &'a EncoderOptions,
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
         match array.data_type() {
-            DataType::Utf8 if field.metadata().contains_key(JSON_TEXT) => Ok(Some(
-                NullableEncoder::new(Box::new(Text(array)), array.nulls().cloned()),
-            )),
+            DataType::Utf8 if field.metadata().contains_key(JSON_TEXT) => {
+                Ok(Some(NullableEncoder::new(
+                    Box::new(Text {
+                        array,
+                        keeps_nulls: self.keeps_json_nulls,
+                    }),
+                    array.nulls().cloned(),
+                )))
+            }
             // Arrow passes the field of a list to the encoder of its items.
             DataType::List(item)
                 if item.metadata().contains_key(JSON_TEXT)
@@ -207,11 +230,16 @@ impl Encode for Strings {
     }
 }
 
-struct Text<'a>(&'a dyn Array);
+struct Text<'a> {
+    array: &'a dyn Array,
+    keeps_nulls: bool,
+}
 
 impl Encode for Text<'_> {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
-        out.extend_from_slice(self.0.as_string::<i32>().value(row).as_bytes());
+        let json = self.array.as_string::<i32>().value(row);
+        let is_null = self.keeps_nulls && json.trim_ascii() == "null";
+        out.extend_from_slice(if is_null { JSON_NULL } else { json }.as_bytes());
     }
 }
 

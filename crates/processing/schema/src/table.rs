@@ -73,6 +73,13 @@ impl TableSchema {
         self
     }
 
+    /// Keeps only the columns with these names. Only a JSON Schema allows this.
+    #[must_use]
+    pub fn with_only(mut self, names: &[String]) -> Self {
+        self.fields.retain(|field| names.contains(&field.name));
+        self
+    }
+
     /// Gives all decimal columns the highest precision.
     pub(crate) fn with_widest_decimals(mut self) -> Self {
         for field in &mut self.fields {

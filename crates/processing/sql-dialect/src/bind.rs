@@ -36,6 +36,7 @@ use arrow::datatypes::Field;
 use datafusion::common::{Column, DFSchema, Result, internal_datafusion_err, internal_err};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan, Projection};
+use millstream_upgrade::Meaning;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::iter::zip;
@@ -45,6 +46,8 @@ pub(crate) struct Binder<'a> {
     state: &'a SessionState,
     /// The session's time zone; `None` for UTC.
     zone: Option<String>,
+    /// That of the statement, or of the function whose body is being bound.
+    meaning: Meaning,
     /// The columns that expressions can read. The last scope is that of the current node, and those
     /// before it are of outer queries.
     scopes: Vec<Scope>,
@@ -73,6 +76,7 @@ impl<'a> Binder<'a> {
         Self {
             state,
             zone: semantics.and_then(|semantics| semantics.time_zone.clone()),
+            meaning: Semantics::meaning_in(state),
             scopes: Vec::new(),
             work_tables: HashMap::new(),
             parameters: RefCell::default(),

@@ -52,6 +52,7 @@ pub enum SqlState {
     InvalidFunction,
     Windowing,
     TooLarge,
+    TextTooLong,
 }
 
 impl SqlState {
@@ -59,6 +60,7 @@ impl SqlState {
     pub const fn code(self) -> &'static str {
         match self {
             Self::CardinalityViolation => "21000",
+            Self::TextTooLong => "22001",
             Self::OutOfRange => "22003",
             Self::NullValue => "22004",
             Self::InvalidDatetime => "22007",

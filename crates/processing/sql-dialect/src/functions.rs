@@ -10,6 +10,7 @@ pub(crate) mod bytes;
 pub(crate) mod decimal_text;
 pub(crate) mod decimals;
 pub(crate) mod each_element;
+pub(crate) mod float_overflow;
 pub(crate) mod internal;
 pub(crate) mod interval_text;
 pub(crate) mod json_forms;

@@ -78,7 +78,7 @@ pub use semantics::Semantics;
 pub use set_returning::call_with;
 pub use signatures::{
     Listed, SqlDefinition, declare_function, declare_sql_function, is_aggregate, is_built_in,
-    is_declared, list_signatures, written_field,
+    is_declared, limited_text, list_signatures, written_field,
 };
 pub use sizes::{array_bytes, constant_bytes_max};
 pub use statement::{

@@ -5,7 +5,7 @@ mod resolve;
 mod sql_body;
 
 pub(crate) use declared::{Code, Declared, declared};
-pub use declared::{declare_function, is_declared, written_field};
+pub use declared::{declare_function, is_declared, limited_text, written_field};
 pub(crate) use resolve::{Context, Resolved, can_cast, common_type, resolve};
 pub(crate) use sql_body::SqlBody;
 pub use sql_body::{SqlDefinition, declare_sql_function};

@@ -56,6 +56,7 @@ pub use both::stream::spec::StreamSpec;
 pub use both::system::rows::SystemTable;
 pub use both::system::{NoSystem, SystemTables, rows as system_rows};
 pub use both::topic::primary_key::is_sql_table;
+pub use both::topic::table_keys::TableKeys;
 pub use both::uncommitted::{EXCLUDED, Tail, Uncommitted};
 pub use both::user_function::{SqlFunction, SqlFunctions};
 pub use both::view::audience::Audience;

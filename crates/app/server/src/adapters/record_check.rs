@@ -3,10 +3,12 @@
 //! Checks run on threads of their own, because on the compute threads a producer would wait behind
 //! other guests. Each function has its own share of them, so one that loops delays no other.
 
+mod keys;
 mod verdicts;
 
 use super::schemas::QuorumSchemas;
 use async_trait::async_trait;
+use keys::KeyCheck;
 use millstream_partition::{CheckError, CheckTarget, RecordCheck, validation_rules};
 use millstream_quorum::Handle as Quorum;
 use millstream_record::{Batch, Columns};
@@ -14,6 +16,7 @@ use millstream_router::Router;
 use millstream_runtime::{Compute, Runtime};
 use millstream_schema::SchemaCache;
 use millstream_task::{FunctionReference, FunctionRunner, FunctionUse};
+use millstream_types::PartitionIndex;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -25,6 +28,7 @@ pub struct NodeCheck {
     runtime: Runtime,
     quorum: Quorum,
     schemas: Arc<SchemaCache>,
+    keys: Arc<KeyCheck>,
     functions: Arc<dyn FunctionRunner>,
     /// Started by the first check.
     threads: OnceLock<Compute>,
@@ -42,6 +46,7 @@ impl NodeCheck {
             runtime: node.runtime.clone(),
             quorum: quorum.clone(),
             schemas: Arc::new(SchemaCache::new(Arc::new(QuorumSchemas(quorum.clone())))),
+            keys: Arc::new(KeyCheck::new(quorum.clone())),
             functions,
             threads: OnceLock::new(),
             calls_max: std::thread::available_parallelism().map_or(1, usize::from),
@@ -70,6 +75,7 @@ impl NodeCheck {
         let permit = share.acquire_owned().await;
         let rules = validation_rules(&target.config, self.runtime.clock.now());
         let schemas = self.schemas.clone();
+        let keys = self.keys.clone();
         let (answer, answered) = oneshot::channel();
         let threads = self
             .threads
@@ -79,6 +85,7 @@ impl NodeCheck {
                 target: &target,
                 rules: &rules,
                 schemas: &schemas,
+                keys: &keys,
                 function: function.as_deref(),
                 is_cancelled: &|| answer.is_closed(),
             });
@@ -127,5 +134,14 @@ impl RecordCheck for NodeCheck {
         let records = records.clone();
         self.run(target, move |checker| checker.refusals(&records))
             .await
+    }
+
+    fn wrong_keys(
+        &self,
+        topic: &str,
+        partition: Option<PartitionIndex>,
+        records: &Columns,
+    ) -> Vec<(usize, String)> {
+        self.keys.wrong_keys(topic, partition, records)
     }
 }

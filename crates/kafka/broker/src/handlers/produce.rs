@@ -210,7 +210,7 @@ impl Broker {
             );
             return Err(Failure::new(ResponseError::UnsupportedCompressionType, message).into());
         }
-        let checked = millstream_record::check(records, &handle.validation_rules());
+        let checked = millstream_record::check(records, &handle.producer_rules());
         let refuse_batch = |error: millstream_record::Error| {
             self.metrics.counter(&INVALID_BATCHES, &[&topic.name]).inc();
             Refused {

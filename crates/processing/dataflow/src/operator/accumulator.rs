@@ -9,7 +9,8 @@ use crate::delta::{self, Delta, Expression, conform};
 use crate::store::{Blob, Slot, Store, after_number, number};
 use arrow::array::{ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, Float64Type};
-use datafusion::common::{DataFusionError, Result, exec_datafusion_err};
+use datafusion::common::{DataFusionError, Result};
+use millstream_sql_dialect::SqlState;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -299,5 +300,6 @@ fn finish_exact(cells: &[&[u8]], result: &DataType) -> Result<ArrayRef> {
 }
 
 fn out_of_range() -> DataFusionError {
-    exec_datafusion_err!("a sum is out of the range of its type; scale its argument down")
+    let reason = "a sum is out of the range of its type; scale its argument down";
+    SqlState::OutOfRange.error(reason).into()
 }

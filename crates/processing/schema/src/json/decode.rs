@@ -8,7 +8,7 @@ use super::scan::{Cursor, DEPTH_MAX, Quoted, plain_float, plain_integer};
 use crate::column::{Column, Store, end};
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::shape::{FieldShape, Shape};
-use crate::{FormerValues, UNKNOWN_FIELDS_MAX};
+use crate::{FormerValues, JSON_NULL, UNKNOWN_FIELDS_MAX};
 use arrow::datatypes::TimeUnit;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -236,7 +236,7 @@ impl Plan {
         if !first {
             column.truncate(row);
         }
-        if cursor.peek() == b'n' {
+        if cursor.peek() == b'n' && !entry.value.is_json_null(cursor) {
             cursor.literal(b"null")?;
             if entry.required
                 && !entry.nullable
@@ -446,13 +446,24 @@ impl Value {
         self.read(&mut cursor, column, 0).is_ok() && cursor.end().is_ok()
     }
 
+    /// Returns whether [`JSON_NULL`] is next, with no other white space around it.
+    fn is_json_null(&self, cursor: &Cursor<'_>) -> bool {
+        let (before, rest) = cursor.text.split_at(cursor.at);
+        matches!(self, Self::Scalar(Shape::Json))
+            && matches!(before, [.., b':' | b'[' | b','])
+            && matches!(
+                rest.strip_prefix(JSON_NULL.as_bytes()),
+                Some([b',' | b']' | b'}', ..])
+            )
+    }
+
     fn read_or_null(
         &self,
         cursor: &mut Cursor<'_>,
         column: &mut Column,
         depth: usize,
     ) -> DecodeResult {
-        if cursor.peek() == b'n' {
+        if cursor.peek() == b'n' && !self.is_json_null(cursor) {
             cursor.literal(b"null")?;
             column.push_null();
             return Ok(());

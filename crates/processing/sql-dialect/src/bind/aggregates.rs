@@ -5,6 +5,7 @@ use super::{Binder, Call, Need, Value, arrays, json, keys};
 use crate::functions::aggregate_parts::{
     FLOAT_RANK, INTERVAL_OF_PARTS, INTERVAL_PART, JOINED, PART,
 };
+use crate::functions::float_overflow::{BOUNDED, FINITE, NOT_FINITE};
 use crate::functions::keys::SORTABLE;
 use crate::signatures::{self, Kind};
 use crate::stubs::Stub;
@@ -20,8 +21,13 @@ use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
 use datafusion::logical_expr::{
     Expr, ExprSchemable, SortExpr, WindowFrame, WindowFunctionDefinition, lit, when,
 };
+use millstream_upgrade::Meaning;
 use std::iter::zip;
 use std::sync::Arc;
+
+/// Largest float whose square, and whose fourth power, can be summed for any number of rows.
+const SQUARED_MAX: f64 = 1e140;
+const SQUARED_TWICE_MAX: f64 = 1e70;
 
 type Implementation = fn(Aggregator<'_>, Call<'_>) -> Result<Value>;
 
@@ -30,7 +36,9 @@ const IMPLEMENTATIONS: &[(&str, Implementation)] = &[
     ("count", count),
     ("sum", sum),
     ("average", average),
+    ("mean", mean),
     ("float", in_floats),
+    ("regression", regression),
     ("extreme", extreme),
     ("mode", mode),
     ("join", join),
@@ -45,7 +53,7 @@ const IMPLEMENTATIONS: &[(&str, Implementation)] = &[
 ];
 
 /// The bound parts of a call other than its function and its arguments.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(super) struct Clauses {
     pub(super) is_distinct: bool,
     pub(super) filter: Option<Expr>,
@@ -224,8 +232,26 @@ impl<'a> Aggregator<'a> {
     }
 
     fn total(&self, summand: Value) -> Result<Value> {
+        if summand.kind == Type::Double {
+            return self.without_overflow("sum", summand);
+        }
         let kind = summand.kind.clone();
         self.apply("sum", vec![summand], kind)
+    }
+
+    /// Calls an aggregate of one `double precision`, which fails if finite values overflow.
+    fn without_overflow(&self, name: &str, value: Value) -> Result<Value> {
+        let result = self.apply(name, vec![value.clone()], Type::Double)?;
+        if self.binder.meaning < Meaning::TABLES {
+            return Ok(result);
+        }
+        let mut clauses = self.clauses.clone();
+        clauses.is_distinct = false;
+        let marks = NOT_FINITE.call(vec![value.canonical()?.expr], &DataType::Boolean);
+        let marks = vec![Value::of(marks, Type::Boolean)];
+        let count =
+            Self::new(self.binder, self.input, clauses).apply("count", marks, Type::BigInt)?;
+        Ok(result.map(|result| FINITE.call(vec![result, count.expr], &DataType::Float64)))
     }
 
     /// Returns the sums of the months, the days and the nanoseconds of intervals.
@@ -295,12 +321,43 @@ fn interval_of([months, days, nanos]: [Expr; 3], time_divisor: Expr) -> Value {
     Value::of(INTERVAL_OF_PARTS.call(args, &INTERVAL), Type::Interval)
 }
 
+/// `avg` and `median` of floats.
+fn mean(aggregator: Aggregator<'_>, mut call: Call<'_>) -> Result<Value> {
+    let value = aggregator.deduplicable(call.args.swap_remove(0).canonical()?)?;
+    if value.kind == Type::Real {
+        return aggregator
+            .apply(call.function, vec![value], call.result)?
+            .canonical();
+    }
+    aggregator
+        .without_overflow(call.function, value)?
+        .canonical()
+}
+
 fn in_floats(aggregator: Aggregator<'_>, mut call: Call<'_>) -> Result<Value> {
     let binder = aggregator.binder;
     let value = binder.convert(call.args.swap_remove(0), &Type::Double)?;
-    let args = vec![aggregator.deduplicable(value)?];
-    let result = aggregator.apply(call.function, args, Type::Double)?;
+    let value = aggregator.deduplicable(value)?;
+    // Integers and decimals are too small for an overflow.
+    if call.result == Type::Double {
+        return aggregator.without_overflow(call.function, value);
+    }
+    let result = aggregator.apply(call.function, vec![value], Type::Double)?;
     binder.convert(result, &call.result)
+}
+
+/// `corr`, `covar_pop`, `regr_slope` and the other aggregates of two floats.
+fn regression(aggregator: Aggregator<'_>, mut call: Call<'_>) -> Result<Value> {
+    if aggregator.binder.meaning >= Meaning::TABLES {
+        let limit = match call.function {
+            "corr" | "regr_r2" => SQUARED_TWICE_MAX,
+            _ => SQUARED_MAX,
+        };
+        let bounded = |float| BOUNDED.call(vec![float, lit(limit)], &DataType::Float64);
+        let args = call.canonical_args()?.into_iter();
+        call.args = args.map(|arg| arg.map(bounded)).collect();
+    }
+    session_function(aggregator, call)
 }
 
 /// Picks a value by its position in the order, or an array of values for an array of fractions. The

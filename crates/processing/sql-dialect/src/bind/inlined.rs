@@ -77,6 +77,7 @@ impl Binder<'_> {
         let test = test.reduce(Expr::and);
 
         let mut inner = Binder::new(self.state);
+        inner.meaning = body.meaning;
         inner.inlining.clone_from(&self.inlining);
         inner.inlining.push(body.name.clone());
         inner.scopes.push(zip(schema.columns(), args).collect());

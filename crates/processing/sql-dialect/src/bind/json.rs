@@ -16,6 +16,7 @@ use arrow::array::AsArray;
 use arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue, internal_datafusion_err};
 use datafusion::logical_expr::{Expr, ScalarUDF, lit, when};
+use millstream_upgrade::Meaning;
 
 /// Maximum number of steps in a path.
 const STEPS_MAX: usize = 200;
@@ -296,7 +297,8 @@ fn build(binder: &Binder<'_>, call: Call<'_>) -> Result<Value> {
     Ok(object(names, values, "", to))
 }
 
-/// Compares JSON with a number or a boolean. A JSON value of another type gives null.
+/// Compares JSON with a number or a boolean. A JSON value of another type is an error, and was null
+/// in the first version of meaning.
 fn compare(binder: &Binder<'_>, call: Call<'_>) -> Result<Value> {
     let other = &call.args[usize::from(call.args[0].kind.is_json())];
     let is_short = |digits: u8| digits <= FLOAT_DIGITS;
@@ -310,7 +312,12 @@ fn compare(binder: &Binder<'_>, call: Call<'_>) -> Result<Value> {
     };
     let side = |value: &Value| {
         if value.kind.is_json() {
-            return apply(read, value.clone(), &common);
+            let json = match common {
+                _ if binder.meaning < Meaning::TABLES => value.clone(),
+                Type::Boolean => apply(&forms::ONLY_BOOLEAN, value.clone(), &Type::Text)?,
+                _ => apply(&forms::ONLY_NUMBER, value.clone(), &Type::Text)?,
+            };
+            return apply(read, json, &common);
         }
         let value = binder.convert(value.clone(), &common)?;
         if common == Type::Text {

@@ -1,7 +1,7 @@
 //! Arithmetic that fails on overflow and on a division by zero, as in PostgreSQL. DataFusion's
 //! wraps around, or returns an infinity.
 
-use super::decimals::DECIMAL_FORMULA;
+use super::decimals::{DECIMAL_FORMULA, ROUNDED_FORMULA};
 use super::kernel::SIGNATURE;
 use crate::types::Type;
 use crate::{Error, SqlState};
@@ -119,7 +119,7 @@ fn type_of(expr: &Expr, schema: &DFSchema) -> Result<DataType> {
 /// Returns the operators of a checked formula, for analysis, or `None` for any other expression.
 pub fn unchecked_formula(expr: &Expr) -> Option<Expr> {
     if let Expr::ScalarFunction(call) = expr
-        && call.name() == DECIMAL_FORMULA.name
+        && [DECIMAL_FORMULA.name, ROUNDED_FORMULA.name].contains(&call.name())
         && let [left, symbol, right] = call.args.as_slice()
     {
         let op = operator(symbol.as_literal()?.try_as_str()??)?;

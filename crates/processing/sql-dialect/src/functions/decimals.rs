@@ -5,7 +5,7 @@ use super::arithmetic::{division_by_zero, too_many_digits};
 use super::kernel::{Arguments, Kernel};
 use super::math::float_value;
 use super::number_casts::{float_as_decimal, unscaled_as_float};
-use crate::Error;
+use crate::{Error, SqlState};
 use arrow::array::{ArrayRef, AsArray, Decimal256Array};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, Int32Type, i256};
@@ -19,9 +19,12 @@ const WIDE_DIGITS: i32 = 76;
 const FREE_SCALE: i32 = 18;
 /// A result has 256 bits if its places would leave it fewer whole digits than this.
 const WHOLE_DIGITS_MIN: i32 = 10;
+/// A rounded product or quotient must keep this many digits, as many as a `real` has.
+const KEPT_DIGITS_MIN: usize = 6;
 
 pub(super) const KERNELS: &[&Kernel] = &[
     &DECIMAL_FORMULA,
+    &ROUNDED_FORMULA,
     &DECIMAL_ROUND,
     &DECIMAL_POWER,
     &DECIMAL_LOG,
@@ -30,7 +33,12 @@ pub(super) const KERNELS: &[&Kernel] = &[
 /// Takes a decimal, the symbol of an operator, and a decimal.
 pub(crate) static DECIMAL_FORMULA: Kernel = Kernel {
     name: "decimal_formula",
-    body: formula,
+    body: |args| formula(args, false),
+};
+/// Like [`DECIMAL_FORMULA`], and fails for a product or quotient that is too small for its places.
+pub(crate) static ROUNDED_FORMULA: Kernel = Kernel {
+    name: "rounded_formula",
+    body: |args| formula(args, true),
 };
 /// Takes a decimal, the name of a function such as `floor`, and the number of places.
 pub(crate) static DECIMAL_ROUND: Kernel = Kernel {
@@ -145,6 +153,23 @@ impl Size {
         })
     }
 
+    /// Like [`Self::times`], but factors that are not free keep all their places, while these leave
+    /// room for the whole digits of a free number.
+    pub(crate) fn times_exactly(self, other: Self) -> Option<Self> {
+        let both = self.union(other);
+        let scale = self.scale + other.scale;
+        let whole = self.whole + other.whole + 1;
+        let digits = whole.min(NARROW_DIGITS - FREE_SCALE) + scale;
+        let exact = Self {
+            whole,
+            scale,
+            is_free: false,
+            is_wide: both.is_wide || digits > NARROW_DIGITS,
+        };
+        let fits = !both.is_free && digits <= WIDE_DIGITS;
+        self.times(other).or(fits.then_some(exact))
+    }
+
     /// Returns the size of a result whose scale is not known. It keeps places beyond the free ones.
     pub(crate) fn free(self) -> Self {
         Self {
@@ -237,7 +262,7 @@ fn each_row<T>(
     decimals(&results, layout, |_| too_many_digits())
 }
 
-fn formula(args: &Arguments<'_>) -> Result<ArrayRef> {
+fn formula(args: &Arguments<'_>, keeps_digits: bool) -> Result<ArrayRef> {
     let (left, of_left) = unscaled(&args.column(0)?)?;
     let symbol = args.text(1);
     let (right, of_right) = unscaled(&args.column(2)?)?;
@@ -252,12 +277,27 @@ fn formula(args: &Arguments<'_>) -> Result<ArrayRef> {
             _ => aligned().and_then(|(left, right)| left.checked_sub(right)),
         }
     };
+    let is_exact = |left: i256, right: i256, result: i256| match symbol {
+        "*" => shifted(result, of_left + of_right - scale) == left.checked_mul(right),
+        _ => shifted(left, scale - of_left + of_right) == result.checked_mul(right),
+    };
+    let small = POWERS_OF_TEN[KEPT_DIGITS_MIN - 1];
     let divides = matches!(symbol, "/" | "%");
     each_row(&left, &right, args.result, |left, right| {
         if divides && right == i256::ZERO {
             return Err(division_by_zero());
         }
-        Ok(compute(left, right))
+        let result = compute(left, right);
+        let is_lost =
+            |result: i256| result.wrapping_abs() < small && !is_exact(left, right, result);
+        if keeps_digits && result.is_some_and(is_lost) {
+            let [left, right] = [(left, of_left), (right, of_right)]
+                .map(|(number, scale)| unscaled_as_float(number, scale));
+            return Err(SqlState::OutOfRange.error(format!(
+                "{left:?} {symbol} {right:?} is too small for a numeric with {scale} decimal places; cast a side to more places, as in numeric(50,40), or to float8"
+            )));
+        }
+        Ok(result)
     })
 }
 

@@ -19,6 +19,7 @@ const KERNELS: &[&[&Kernel]] = &[
     super::keys::KERNELS,
     super::aggregate_parts::KERNELS,
     super::decimals::KERNELS,
+    super::float_overflow::KERNELS,
     super::math::KERNELS,
     super::number_casts::KERNELS,
     super::number_template::KERNELS,

@@ -24,6 +24,8 @@ pub(super) const KERNELS: &[&Kernel] = &[
     &NUMBER_KEY,
     &FLOAT,
     &BOOLEAN,
+    &ONLY_NUMBER,
+    &ONLY_BOOLEAN,
     &SCALAR,
     &DOCUMENT,
     &FROM_TEXT,
@@ -98,6 +100,17 @@ pub(crate) static BOOLEAN: Kernel = Kernel {
         let flags: BooleanArray = values.as_string::<i32>().iter().map(read).collect();
         Ok(Arc::new(flags))
     },
+};
+
+/// Passes numbers and `null` on to a comparison, and fails for other values.
+pub(crate) static ONLY_NUMBER: Kernel = Kernel {
+    name: "json_only_number",
+    body: |args| comparable(args, "number"),
+};
+
+pub(crate) static ONLY_BOOLEAN: Kernel = Kernel {
+    name: "json_only_boolean",
+    body: |args| comparable(args, "boolean"),
 };
 
 /// The text of a string, or of a value whose `json_typeof` is the second argument.
@@ -211,6 +224,20 @@ pub(crate) static RECORD_MEMBER: Kernel = Kernel {
         })
     },
 };
+
+fn comparable(args: &Arguments<'_>, wanted: &str) -> Result<ArrayRef> {
+    let values = args.column(0)?;
+    for text in values.as_string::<i32>().iter().flatten() {
+        let found = type_of(text).unwrap_or("text");
+        if found != wanted && found != "null" {
+            let reason = format!(
+                "cannot compare the JSON {found} {text:.40} with a {wanted}; cast it, or filter by jsonb_typeof(...) = '{wanted}'"
+            );
+            return Err(SqlState::InvalidParameter.error(reason).into());
+        }
+    }
+    Ok(values)
+}
 
 fn input_text<'a>(json: &'a str, kind: &str) -> Option<Cow<'a, str>> {
     let is_array = kind.ends_with(']');

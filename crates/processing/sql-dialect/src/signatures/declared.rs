@@ -6,6 +6,7 @@ use crate::types::{Type, Written};
 use arrow::datatypes::Field;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::ScalarUDF;
+use millstream_schema::ColumnType;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -80,6 +81,36 @@ pub(super) fn declare(
 pub fn written_field(name: &str, sql_type: &str) -> Result<Field, Error> {
     let written = Written::parse(sql_type)?;
     Ok(Type::field(&written.kind, name, &written.layout()))
+}
+
+/// PostgreSQL's limit for the length of `varchar(n)` and `char(n)`.
+const LENGTH_MAX: u32 = 10 << 20;
+
+/// Returns the type of a column that is declared as `varchar(n)`, `char(n)` or an array of those.
+///
+/// # Errors
+/// The type does not exist, or is an array of such arrays.
+pub fn limited_text(sql_type: &str) -> Result<Option<ColumnType>, Error> {
+    let written = Written::parse(sql_type)?;
+    let text = match written.modifier {
+        Some(Modifier::Length(length) | Modifier::PaddedLength(length))
+            if !(1..=LENGTH_MAX).contains(&length) =>
+        {
+            let reason = format!("{sql_type} is no type; expected a length from 1 to {LENGTH_MAX}");
+            return Err(crate::SqlState::InvalidParameter.error(reason));
+        }
+        Some(Modifier::Length(length)) => ColumnType::VarChar(length),
+        Some(Modifier::PaddedLength(length)) => ColumnType::Char(length),
+        _ => return Ok(None),
+    };
+    match written.kind.element() {
+        None => Ok(Some(text)),
+        Some(Type::Text) => Ok(Some(ColumnType::Array(Box::new(text)))),
+        Some(_) => Err(crate::unsupported(
+            &format!("a column of the type {sql_type}"),
+            "write text[][], which has no length",
+        )),
+    }
 }
 
 /// Returns whether [`declare_function`] has added a function of this name.

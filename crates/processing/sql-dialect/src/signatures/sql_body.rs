@@ -36,6 +36,7 @@ pub(crate) struct SqlBody {
     pub(crate) result: Type,
     /// The selected expression, in which the arguments are columns.
     pub(crate) expr: Expr,
+    pub(crate) meaning: Meaning,
     pub(crate) is_strict: bool,
 }
 
@@ -66,6 +67,7 @@ pub fn declare_sql_function(
         arguments,
         result: Written::parse(function.result)?.kind,
         expr,
+        meaning: function.meaning,
         is_strict: function.is_strict,
     };
     declare(state, function.name, overloads, Code::Sql(Box::new(body)));

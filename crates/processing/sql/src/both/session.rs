@@ -8,6 +8,7 @@ pub(crate) mod create_function;
 pub(crate) mod declaration;
 pub(crate) mod frontend;
 pub(crate) mod insert_target;
+pub(crate) mod lengths;
 pub(crate) mod modify;
 pub(crate) mod parameters;
 pub(crate) mod records;

@@ -4,3 +4,4 @@ pub(crate) mod inferred;
 pub(crate) mod latest;
 pub(crate) mod primary_key;
 pub(crate) mod table;
+pub(crate) mod table_keys;

@@ -28,6 +28,9 @@ pub trait History: Send + Sync + 'static {
     /// Returns whether the table has a row before `offset`.
     async fn has_row_before(&self, of: &HistoryOf, offset: Offset) -> Result<bool, Error>;
 
+    /// Returns the offset after the last row that was erased in the table, or zero.
+    async fn erased_to(&self, of: &HistoryOf) -> Result<Offset, Error>;
+
     /// Returns about `bytes_max` of records, and the offset after them. Returns `None` if the log
     /// must serve `from`, or if the table can lack a record from there on.
     async fn read(
@@ -130,6 +133,17 @@ impl Backfill {
                 Err(Error::new(ErrorKind::Invalid, message))
             }
             None => Ok(log_start),
+        }
+    }
+
+    /// See [`History::erased_to`]. It is zero on a node without tables.
+    ///
+    /// # Errors
+    /// Those of the table.
+    pub async fn erased_to(&self, of: &HistoryOf) -> Result<Offset, Error> {
+        match self.tables.as_deref() {
+            Some(tables) => tables.erased_to(of).await.map_err(|it| unreadable(of, &it)),
+            None => Ok(Offset::ZERO),
         }
     }
 

@@ -503,6 +503,12 @@ pub trait Topics: Send + Sync + 'static {
         Err(Error::new(ErrorKind::Invalid, message))
     }
 
+    /// Returns this port for the maker of tables, whose keys are not checked against their rows, or
+    /// `None` if it checks no keys.
+    fn for_maker(&self) -> Option<Arc<dyn Topics>> {
+        None
+    }
+
     /// Returns the index of each record that the topic would refuse, with the reason, without
     /// writing anything. An append can still refuse others, because the topic's options can change.
     async fn refusals(&self, topic: &str, records: &Columns) -> Vec<(usize, String)> {

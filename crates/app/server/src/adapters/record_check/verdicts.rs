@@ -1,6 +1,7 @@
 //! Checks records: against the topic's schemas, then with its function, and the function's results
-//! against the schemas again.
+//! against the schemas again. Last come the keys of a table.
 
+use super::keys::KeyCheck;
 use millstream_partition::{CheckError, CheckTarget};
 use millstream_record::{
     Batch, BatchBuilder, Columns, Error, InvalidRecord, Outcome, ValidationRules,
@@ -20,6 +21,7 @@ pub(super) struct Checker<'a> {
     pub target: &'a CheckTarget,
     pub rules: &'a ValidationRules,
     pub schemas: &'a SchemaCache,
+    pub keys: &'a KeyCheck,
     pub function: Option<&'a dyn OpenFunction>,
     pub is_cancelled: &'a dyn Fn() -> bool,
 }
@@ -41,11 +43,13 @@ impl Checker<'_> {
         let records = batch.records(&self.rules.limits)?;
         refuse(self.validate(&records, REJECTED_MAX)?)?;
         let Some(function) = self.function else {
+            refuse(self.wrong_keys(&records))?;
             return Ok(batch);
         };
         let verdicts = self.call(function, &records, true)?;
         refuse(verdicts.rejected)?;
         let results = verdicts.records;
+        refuse(self.wrong_keys(&results))?;
         if results.values == records.values && results.headers == records.headers {
             return Ok(batch);
         }
@@ -80,6 +84,17 @@ impl Checker<'_> {
         }
         rejected.extend(self.validate(records, usize::MAX)?);
         Ok(rejected.into_iter().collect())
+    }
+
+    fn wrong_keys(&self, records: &Columns) -> Rejections {
+        let target = self.target;
+        if !target.checks_keys {
+            return Rejections::new();
+        }
+        Rejections::from_iter(
+            self.keys
+                .wrong_keys(&target.topic, Some(target.partition), records),
+        )
     }
 
     /// Finds up to `limit` records that do not fit the schemas. Null fits every schema.

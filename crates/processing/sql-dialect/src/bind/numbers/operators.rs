@@ -4,7 +4,7 @@ use super::convert;
 use crate::bind::{Binder, Call, Implementation, Value};
 use crate::functions::arithmetic::{checked, operator};
 use crate::functions::decimals::{
-    DECIMAL_FORMULA, DECIMAL_LOG, DECIMAL_POWER, DECIMAL_ROUND, Size,
+    DECIMAL_FORMULA, DECIMAL_LOG, DECIMAL_POWER, DECIMAL_ROUND, ROUNDED_FORMULA, Size,
 };
 use crate::functions::math::{FLOAT_FUNCTION, INTEGER_FUNCTION, ROUND_EVEN};
 use crate::functions::width_bucket::WIDTH_BUCKET;
@@ -13,6 +13,7 @@ use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
 use datafusion::common::{Result, ScalarValue, internal_datafusion_err};
 use datafusion::logical_expr::{ColumnarValue, Expr, Operator, binary_expr, lit};
 use millstream_schema::FREE_NUMERIC;
+use millstream_upgrade::Meaning;
 
 /// Most places to which `round` and `trunc` fill a number with zeros.
 const PLACES_MAX: i32 = 56;
@@ -27,7 +28,7 @@ pub(in crate::bind) const IMPLEMENTATIONS: &[(&str, Implementation)] = &[
     ("rounding", rounding),
 ];
 
-fn arithmetic(_: &Binder<'_>, call: Call<'_>) -> Result<Value> {
+fn arithmetic(binder: &Binder<'_>, call: Call<'_>) -> Result<Value> {
     let missing = || internal_datafusion_err!("{} is no operator", call.function);
     let op = operator(call.function).ok_or_else(missing)?;
     let [left, right] = operands(call.args, &call.result)?;
@@ -37,8 +38,10 @@ fn arithmetic(_: &Binder<'_>, call: Call<'_>) -> Result<Value> {
     let of_left = Size::of(&left.layout);
     let of_right = Size::of(&right.layout);
     let both = of_left.union(of_right);
+    let keeps_digits = binder.meaning >= Meaning::TABLES;
     let exact = match op {
         Operator::Plus | Operator::Minus => Some(both.with_carry()),
+        Operator::Multiply if keeps_digits => of_left.times_exactly(of_right),
         Operator::Multiply => of_left.times(of_right),
         Operator::Modulo => Some(both),
         _ => None,
@@ -53,7 +56,11 @@ fn arithmetic(_: &Binder<'_>, call: Call<'_>) -> Result<Value> {
     let expr = if is_arrows && op != Operator::Modulo && is_narrow(&left) && is_narrow(&right) {
         formula(left.expr, op, right.expr)
     } else {
-        DECIMAL_FORMULA.call(vec![left.expr, lit(call.function), right.expr], &layout)
+        let kernel = match exact {
+            None if keeps_digits => &ROUNDED_FORMULA,
+            _ => &DECIMAL_FORMULA,
+        };
+        kernel.call(vec![left.expr, lit(call.function), right.expr], &layout)
     };
     Ok(Value::new(expr, Type::Numeric, layout))
 }

@@ -1,11 +1,15 @@
 //! `ALTER TABLE ... ADD COLUMN`, which adds optional properties to the table's JSON Schema.
 
+use super::command::CreateTable;
+use super::lengths::{Lengths, limited};
 use super::table_columns::{TableColumns, marked};
 use super::words::Words;
 use crate::Error;
 use arrow::datatypes::Schema;
 use millstream_schema::layout::{Layout, Rows, VALUE};
-use millstream_schema::{Registered, SchemaLookup, SchemaType, json_schema, value_subject};
+use millstream_schema::{
+    ColumnType, Registered, SchemaLookup, SchemaType, json_schema, value_subject,
+};
 use millstream_sql_dialect::unsupported;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -20,6 +24,7 @@ pub struct AddColumns {
     pub query: String,
     /// Set for each column with `IF NOT EXISTS`.
     may_exist: Vec<bool>,
+    lengths: Lengths,
 }
 
 impl AddColumns {
@@ -53,6 +58,7 @@ impl AddColumns {
             if_exists,
             query: columns.query(),
             may_exist,
+            lengths: columns.lengths,
         })
     }
 
@@ -72,7 +78,7 @@ impl AddColumns {
         for (field, may_exist) in columns.fields().iter().zip(&self.may_exist) {
             let name = field.name();
             if name != VALUE && layout.schema.index_of(name).is_err() {
-                fields.push(marked(field));
+                fields.push(limited(marked(field), &self.lengths));
             } else if !may_exist {
                 let reason = format!(
                     "the column {name:?} of {:?} already exists; choose another name, or write IF NOT EXISTS",
@@ -93,6 +99,22 @@ impl AddColumns {
                 "ADD COLUMN expects the JSON Schema of an object; register the new version yourself"
                     .to_owned(),
         })
+    }
+}
+
+impl CreateTable {
+    /// Drops the lengths of the columns that the existing table has as `text`, because their rows can
+    /// be longer. Release 0.4 has stored no lengths. Returns the names of these columns.
+    pub fn keep_unlimited(&mut self, schemas: &dyn SchemaLookup) -> Vec<String> {
+        let Ok(layout) = Layout::for_writing(&self.name, schemas) else {
+            return Vec::new();
+        };
+        let is_unlimited = |name: &String, _: &mut ColumnType| {
+            let stored = layout.schema.field_with_name(name);
+            stored.is_ok_and(|field| ColumnType::of(field).length().is_none())
+        };
+        let kept = self.lengths.extract_if(.., is_unlimited);
+        kept.map(|(name, _)| name).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::add_columns::AddColumns;
 use super::create_function;
+use super::lengths::Lengths;
 use super::modify::Modify;
 use super::returning::Returning;
 use super::table_columns::TableColumns;
@@ -110,6 +111,7 @@ pub struct CreateTable {
     /// Empty if the table has none.
     pub primary_key: Vec<String>,
     pub not_null: Vec<String>,
+    pub(crate) lengths: Lengths,
     /// Set if the statement has a list of columns.
     pub(crate) has_columns: bool,
     /// Options of the topic by Kafka's names.
@@ -281,6 +283,7 @@ fn select_into(words: &mut Words<'_>, sql: &str) -> Result<Option<CreateTable>, 
         partitions: 1,
         primary_key: Vec::new(),
         not_null: Vec::new(),
+        lengths: Lengths::new(),
         has_columns: false,
         configs: with_table_defaults(BTreeMap::new(), &[]),
         query: format!("{before} {}", &sql[words.offset()..]),
@@ -348,6 +351,7 @@ fn create_table(words: &mut Words<'_>, sql: &str) -> Result<Command, Error> {
     let TableColumns {
         primary_key,
         not_null,
+        lengths,
         ..
     } = columns.unwrap_or_default();
     let configs = with_table_defaults(configs, &primary_key);
@@ -355,6 +359,7 @@ fn create_table(words: &mut Words<'_>, sql: &str) -> Result<Command, Error> {
         name,
         primary_key,
         not_null,
+        lengths,
         has_columns,
         if_not_exists,
         partitions,

@@ -2,6 +2,7 @@
 //! their topic.
 
 use super::command::{CreateTable, Insert};
+use super::lengths::{fitted, limited};
 use super::table_columns::{has_bytes, marked};
 use crate::Error;
 use crate::both::topic::primary_key::{key_partitions, with_primary_key};
@@ -18,8 +19,8 @@ use millstream_schema::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, 
 use millstream_schema::primary_key::primary_key;
 use millstream_schema::rows::record_bytes;
 use millstream_schema::{
-    Comparison, Encoder, FREE_NUMERIC, FieldShape, IdHeader, JSON_TEXT, JsonForm, SchemaCache,
-    SchemaLookup, SchemaType, UTC, closed_json_schema, value_subject, wire,
+    Comparison, Encoder, FREE_NUMERIC, FieldShape, IdHeader, JSON_NULL, JSON_TEXT, JsonForm,
+    SchemaCache, SchemaLookup, SchemaType, UTC, closed_json_schema, value_subject, wire,
 };
 use millstream_sql_dialect::{
     SqlState, check_distinct, interval_text, jsonb_text, parse_bytea, parse_instant, plain_digits,
@@ -46,7 +47,7 @@ pub fn table_schema(table: &CreateTable, columns: &Schema) -> Result<Option<Stri
         DataType::Decimal128(1, 0) if !table.has_columns => {
             Arc::new(field.as_ref().clone().with_data_type(FREE_NUMERIC))
         }
-        _ => marked(field),
+        _ => limited(marked(field), &table.lengths),
     };
     let fields: Vec<FieldRef> = fields.map(column).collect();
     let is_interval = |field: &FieldRef| matches!(field.data_type(), DataType::Interval(_));
@@ -192,6 +193,18 @@ impl RecordWriter {
             .map_err(|error| (0..batch.num_rows()).find_map(error_of).unwrap_or(error))
     }
 
+    /// Returns the record key of each row, or the reason why it can have none.
+    pub(crate) fn keys(&self, batch: &RecordBatch) -> Vec<Result<Option<Vec<u8>>, Error>> {
+        let rows = 0..batch.num_rows();
+        match self.parts(batch) {
+            Ok(parts) => rows.map(|row| self.key(&parts.fields, row)).collect(),
+            Err(error) if rows.len() == 1 => vec![Err(error)],
+            Err(_) => rows
+                .flat_map(|row| self.keys(&batch.slice(row, 1)))
+                .collect(),
+        }
+    }
+
     fn convert(&self, batch: &RecordBatch, now: TimestampMs) -> Result<Columns, Error> {
         let parts = self.parts(batch)?;
         let mut records = Columns::default();
@@ -258,6 +271,9 @@ impl RecordWriter {
             match self.layout.parts[*index] {
                 Part::Field(field) => {
                     let texts = self.json_texts(source, column, target).map_err(misfit)?;
+                    let texts = fitted(texts, target).map_err(|reason| {
+                        SqlState::TextTooLong.error(misfit(reason).to_string())
+                    })?;
                     parts.fields.extend(
                         self.layout
                             .values
@@ -329,7 +345,16 @@ impl RecordWriter {
         if takes_json && column.data_type().is_string() {
             let texts = cast(column, &DataType::Utf8)?.as_string::<i32>().clone();
             if target.data_type().is_string() {
-                let spelled = texts.iter().map(|text| text.map(jsonb_text).transpose());
+                let spell = |text| {
+                    jsonb_text(text).map(|it| {
+                        if it == "null" {
+                            JSON_NULL.to_owned()
+                        } else {
+                            it
+                        }
+                    })
+                };
+                let spelled = texts.iter().map(|text| text.map(spell).transpose());
                 return spelled
                     .collect::<Result<StringArray, Error>>()
                     .map_err(|error| error.to_string());
@@ -341,7 +366,10 @@ impl RecordWriter {
             if self.binary_id.is_some() && has_bytes(source) {
                 return Err("bytes inside of a list or struct can't be written; give the value as JSON text".to_owned());
             }
-            return json(source, column);
+            // Inside of a JSON value, null has only one meaning.
+            let encoder = Encoder::with_json_nulls(target.data_type().is_nested());
+            let texts = encoder.texts(source, column.as_ref());
+            return texts.map_err(|error| error.to_string());
         }
         self.scalar_texts(&cast(column, target.data_type())?, target)
     }

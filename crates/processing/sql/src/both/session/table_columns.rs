@@ -1,11 +1,14 @@
 //! Parses the columns and the constraints of `CREATE TABLE`.
 
+use super::lengths::Lengths;
 use super::words::{Words, quoted};
 use crate::Error;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema};
 use millstream_schema::layout::{METADATA, VALUE};
 use millstream_schema::{FREE_NUMERIC, INT32};
-use millstream_sql_dialect::{Type, oltp_feature, typed_column, unsupported, written_field};
+use millstream_sql_dialect::{
+    Type, limited_text, oltp_feature, typed_column, unsupported, written_field,
+};
 use std::sync::Arc;
 
 /// Phrases that end the type of a column.
@@ -27,6 +30,7 @@ const TYPE_ENDS: [&str; 11] = [
 pub(crate) struct TableColumns {
     /// Names with their types.
     columns: Vec<(String, String)>,
+    pub(crate) lengths: Lengths,
     pub(crate) not_null: Vec<String>,
     pub(crate) primary_key: Vec<String>,
 }
@@ -71,8 +75,14 @@ impl TableColumns {
             return Err(unsupported_constraint());
         }
         let name = words.name()?;
-        self.columns
-            .push((name.clone(), words.text_until(&TYPE_ENDS)?.to_owned()));
+        let sql_type = words.text_until(&TYPE_ENDS)?.to_owned();
+        // The query of the columns explains a type that does not exist.
+        if written_field(&name, &sql_type).is_ok()
+            && let Some(kind) = limited_text(&sql_type)?
+        {
+            self.lengths.insert(name.clone(), kind);
+        }
+        self.columns.push((name.clone(), sql_type));
         while !words.follows(",") && !words.follows(")") && words.end().is_err() {
             if words.skip_over("PRIMARY KEY") {
                 self.set_key(vec![name.clone()])?;

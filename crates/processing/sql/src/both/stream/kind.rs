@@ -152,7 +152,7 @@ impl Kind for StreamKind {
         source_columns.check(self.0.schemas().as_ref())?;
         let mut program = Program {
             partition_by: spec.partition_by.clone(),
-            encoder: Encoder::for_records(),
+            encoder: Encoder::with_json_nulls(spec.semantics.meaning >= crate::Meaning::TABLES),
             ..self.0.compile(&spec).await?
         };
         let schemas = self.0.schemas();

@@ -1,7 +1,7 @@
 //! Encodes the rows of a view as the keys and values of records.
 
 use super::options::RecordFormat;
-use crate::{Error, StreamSpec};
+use crate::{Error, Meaning, StreamSpec};
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, RecordBatchOptions};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Schema, TimeUnit};
@@ -21,10 +21,14 @@ pub(crate) const COPY: &str = "_copy";
 pub(crate) struct RowEncoder {
     /// Id of the schema, if it is Avro.
     avro_id: Option<i32>,
+    keeps_json_nulls: bool,
 }
 
 impl RowEncoder {
-    pub(crate) const JSON: Self = Self { avro_id: None };
+    pub(crate) const JSON: Self = Self {
+        avro_id: None,
+        keeps_json_nulls: false,
+    };
 
     pub(crate) fn of(spec: &StreamSpec, subject: &str) -> Self {
         let avro = spec
@@ -33,6 +37,7 @@ impl RowEncoder {
             .filter(|view| view.format == RecordFormat::Avro);
         Self {
             avro_id: avro.and_then(|view| view.schema_ids.get(subject).copied()),
+            keeps_json_nulls: spec.semantics.meaning >= Meaning::TABLES,
         }
     }
 
@@ -40,7 +45,7 @@ impl RowEncoder {
         let rows = to_stored_types(rows).map_err(encoding_error)?;
         let mut values = BinaryColumn::new();
         let encoded = match self.avro_id {
-            None => Encoder::for_records().encode(&rows, &mut values),
+            None => Encoder::with_json_nulls(self.keeps_json_nulls).encode(&rows, &mut values),
             Some(id) => encode_avro(id, &rows, &mut values),
         };
         encoded.map(|()| values).map_err(encoding_error)

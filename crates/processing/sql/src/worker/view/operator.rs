@@ -100,7 +100,7 @@ impl DataflowOperator {
         let encoded = rekey::Encoded {
             keys: rekey::keys(&self.spec.partition_by, &rows)?,
             deleted_keys: None,
-            values: RowEncoder::JSON.encode(&rows)?,
+            values: RowEncoder::of(&self.spec, &self.spec.subject()).encode(&rows)?,
             times,
             reports_deletes: self
                 .program
