@@ -212,29 +212,32 @@ fn results_of_lost_inputs_are_never_deleted() {
 }
 
 #[test]
-fn the_replay_reads_the_table_and_warns_of_erased_rows() {
+fn the_replay_reads_the_table_and_erased_rows_stay_erased() {
     let node = Node::start(&[]);
     pipeline(&node);
     for topic in ["raw", "events"] {
         ok(&node, &format!("topic alter {topic} -c lake.enable=true"));
         ok(&node, &format!("lake commit {topic}"));
     }
-    ok(&node, "topic empty raw --yes");
     parse(&node, RIGHT);
-    let warns = || {
-        let said = node.run(&["reprocess", "parse", "--dry-run"]).stderr;
-        String::from_utf8(said)
-            .unwrap()
-            .contains("erased in the table of topic/events can return")
-    };
-    assert!(!warns());
+    ok(&node, "reprocess parse --dry-run");
+    let accepted = format!("{RUN},erasure/events");
     sql(&node, r#"DELETE FROM "events$history" WHERE n = -2"#);
-    eventually("the plan warns", TIMEOUT, || warns().then_some(()));
-    ok(&node, RUN);
+    refused(
+        &node,
+        &accepted,
+        &["topic/events would return", "topic/raw"],
+    );
+    sql(&node, r#"DELETE FROM "raw$history" WHERE _offset = 1"#);
+    refused(&node, &accepted, &["still has rows", "topic empty raw"]);
+    ok(&node, "topic empty raw --yes");
+    refused(&node, RUN, &["--accept-loss erasure/events"]);
+    ok(&node, &accepted);
     assert_eq!(
         sql(&node, r#"SELECT n FROM "events$history" ORDER BY n"#),
-        "n\n1\n2\n3\n"
+        "n\n1\n3\n"
     );
+    assert_eq!(numbers(&node, "events"), [1, 3]);
 }
 
 fn assert_members_are_held(node: &Node) {

@@ -66,6 +66,7 @@ mod spill;
 mod sqs_api;
 mod sqs_workers;
 mod suites;
+mod table_writers;
 mod taps;
 mod time;
 mod tools;

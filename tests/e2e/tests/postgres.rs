@@ -344,6 +344,11 @@ fn table_writes_survive_transactions_schemas_and_partitions() {
 }
 
 #[test]
+fn table_keys_of_other_writers_are_checked() {
+    script(&Node::start(&[]), "table_keys.py");
+}
+
+#[test]
 fn table_writes_continue_after_a_crash_in_an_insert() {
     // The limit is below the timeout of the transaction.
     let mut node = Node::start(&["sql.time.ms=30000"]);

@@ -13,10 +13,14 @@ use std::process::{Command, Stdio};
 /// as a marker that has not arrived does.
 const OPEN_TRANSACTION: &str = "import sys
 from confluent_kafka import Producer
+from kafka.partitioner import murmur2
 producer = Producer({'bootstrap.servers': sys.argv[1], 'transactional.id': 'other', 'transaction.timeout.ms': 600000})
 producer.init_transactions()
 producer.begin_transaction()
-producer.produce(sys.argv[2], key='{}', value='{}', partition=0)
+count = len(producer.list_topics(sys.argv[2]).topics[sys.argv[2]].partitions)
+keys = (b'{\"id\":%d}' % -n for n in range(1, 1000))
+key = next(key for key in keys if (murmur2(key) & 0x7fffffff) % count == 0)
+producer.produce(sys.argv[2], key=key, value=key, partition=0)
 producer.flush()
 print(flush=True)
 sys.stdin.read()

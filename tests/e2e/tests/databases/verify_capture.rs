@@ -186,6 +186,8 @@ fn damage_and_repair(node: &Node, connector: &str, topic: &str, random: &mut Rng
     let mut produce = produce.stdin(Stdio::piped()).spawn().unwrap();
     for (id, kind) in &damage {
         let value = healthy[&(id % IDS)][0].1.replace(r#""n":0,"#, r#""n":-1,"#);
+        let member = |id: u64| format!(r#""id":{id},"#);
+        let value = value.replace(&member(id % IDS), &member(*id));
         let value = if *kind == "missing" { "" } else { &value };
         writeln!(produce.stdin.as_mut().unwrap(), r#"{{"id":{id}}}|{value}"#).unwrap();
     }

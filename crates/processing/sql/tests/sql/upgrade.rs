@@ -1,5 +1,6 @@
 //! Tests that this version continues the streams and views that an earlier one has stored.
 
+mod answers;
 mod catalog;
 mod corpus;
 mod golden;
