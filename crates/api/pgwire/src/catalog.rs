@@ -3,6 +3,7 @@
 //! describe.
 
 mod functions;
+mod key_arrays;
 mod rewrite;
 mod simplify;
 mod snapshot;
@@ -114,6 +115,7 @@ impl Frontend for PostgresFrontend {
         let _ = walk_mut(query, &mut used);
         if !used.tables.is_empty() {
             simplify::simplify(query, &used.tables)?;
+            used.functions.extend(key_arrays::rewrite(query));
         }
         let mut snapshot = Snapshot::new(self.settings.clone());
         if !used.tables.is_empty()

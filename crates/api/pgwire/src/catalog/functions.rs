@@ -1,6 +1,7 @@
 //! PostgreSQL's functions about the session and the catalog. They work row by row on text, which
 //! suffices for a catalog.
 
+use super::key_arrays::{KEY_COLUMNS, SEPARATOR};
 use super::snapshot::Snapshot;
 use super::tables;
 use crate::settings::{DATABASE, VERSION};
@@ -89,6 +90,20 @@ fn relation_function(name: &str) -> Option<(DataType, Body)> {
             boolean(|all, args| Some(all.is_visible(all.table(args.get(0)?)?).to_string()))
         }
         "pg_get_viewdef" => text(|all, args| all.table(args.get(0)?)?.relation.definition.clone()),
+        "pg_get_constraintdef" => text(|all, args| {
+            let columns = all.table_of_key(args.get(0)?)?.key_list();
+            Some(format!("PRIMARY KEY ({columns})"))
+        }),
+        "pg_get_indexdef" => text(|all, args| {
+            let table = all.table_of_key(args.get(0)?)?;
+            match args.get(1).map_or(Some(0), |it| it.parse::<usize>().ok())? {
+                0 => Some(table.index_definition()),
+                place => Some(quote_ident(table.relation.key.get(place - 1)?)),
+            }
+        }),
+        KEY_COLUMNS => {
+            text(|all, args| Some(all.table_of_key(args.get(0)?)?.relation.key.join(SEPARATOR)))
+        }
         "has_table_privilege" | "has_any_column_privilege" => boolean(|all, args| {
             let [.., table, privileges] = args.0[..] else {
                 return None;
@@ -148,14 +163,12 @@ fn session_function(name: &str) -> Option<(DataType, Body)> {
             )
         }),
         "pg_size_pretty" => text(|_, args| size_pretty(args.get(0)?.parse().ok()?)),
-        // Topics have no comments, defaults, constraints or locks, and `system.topics` has their
+        // Topics have no comments, defaults or locks, and `system.topics` has their
         // sizes.
         "obj_description" | "col_description" | "shobj_description" | "pg_get_expr" => {
             text(|_, _| None)
         }
-        "pg_get_constraintdef" | "pg_get_partkeydef" | "pg_advisory_unlock_all" => {
-            text(|_, _| None)
-        }
+        "pg_get_partkeydef" | "pg_advisory_unlock_all" => text(|_, _| None),
         "pg_table_size" | "pg_relation_size" | "pg_total_relation_size" | "pg_database_size" => {
             integer(|_, _| None)
         }

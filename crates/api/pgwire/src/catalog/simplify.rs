@@ -1,15 +1,15 @@
-//! Removes the parts of a catalog query that cannot have rows. Topics have no indexes, constraints,
-//! defaults or triggers, so these catalog tables are always empty, and the queries about them use
-//! SQL that the engine cannot plan.
+//! Removes the parts of a catalog query that cannot have rows. Topics have no defaults, triggers,
+//! or constraints and indexes other than a primary key, and the queries about those use SQL that the
+//! engine cannot plan.
 
 use super::syntax::{
     array, boolean, expr_name, first_argument, is_null, item_name, null, sql_type, take,
 };
-use super::tables;
+use super::{tables, wanted};
 use datafusion::common::Result;
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem, SetExpr,
-    TableFactor, TableWithJoins, Visitor, VisitorMut,
+    BinaryOperator, Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select,
+    SelectItem, SetExpr, TableFactor, TableWithJoins, UnaryOperator, Visitor, VisitorMut,
 };
 use millstream_sql_dialect::walk::{walk, walk_mut};
 use millstream_sql_dialect::{Type, call_with, cast, is_aggregate, written_field};
@@ -42,7 +42,7 @@ impl VisitorMut for Simplifier {
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         let names: Option<Vec<String>> = select.projection.iter().map(item_name).collect();
         if let Some(names) = names
-            && select.from.iter().any(is_empty_join)
+            && (select.from.iter().any(is_empty_join) || select.selection.iter().any(rejects_keys))
             && (has_groups(select) || !aggregates(select))
         {
             let mut taken = HashSet::new();
@@ -116,6 +116,40 @@ impl Simplifier {
             },
             _ => None,
         }
+    }
+}
+
+/// Returns whether a condition asks for another constraint or index than a primary key.
+fn rejects_keys(condition: &Expr) -> bool {
+    let is_column = |expr: &Expr, name: &str| {
+        matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
+            && expr_name(expr).is_some_and(|found| found == name)
+    };
+    let is_other = |kind: &Expr| wanted::constant(kind).is_some_and(|kind| kind != "p");
+    let is_foreign = |one: &Expr, other: &Expr| {
+        is_column(one, "confrelid") && wanted::constant(other) != Some("0")
+    };
+    match condition {
+        Expr::Nested(inner) => rejects_keys(inner),
+        Expr::BinaryOp { left, op, right } => match op {
+            BinaryOperator::And => rejects_keys(left) || rejects_keys(right),
+            BinaryOperator::Eq => {
+                is_column(left, "contype") && is_other(right)
+                    || is_foreign(left, right)
+                    || is_foreign(right, left)
+            }
+            _ => false,
+        },
+        Expr::InList {
+            expr,
+            list,
+            negated: false,
+        } => is_column(expr, "contype") && list.iter().all(is_other),
+        Expr::UnaryOp {
+            op: UnaryOperator::Not,
+            expr,
+        } => is_column(expr, "indisprimary"),
+        _ => false,
     }
 }
 

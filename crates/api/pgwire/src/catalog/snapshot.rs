@@ -3,8 +3,8 @@
 use super::{INFORMATION_SCHEMA, PG_CATALOG};
 use crate::settings::Settings;
 use crate::values::Column;
-use millstream_sql::{Error, Relation, Relations, Words};
-use millstream_sql_dialect::split_schema;
+use millstream_sql::{Error, Relation, RelationKind, Relations, Words};
+use millstream_sql_dialect::{quote_ident, split_schema};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(crate) const PUBLIC: &str = "public";
@@ -18,6 +18,8 @@ const NAMESPACES: [(i32, &str); 4] = [
 ];
 /// Clients assume that lower oids belong to built-in objects.
 const OID_MIN: i32 = 16_384;
+/// Bit in which the oid of a key differs from that of its table.
+const KEY_BIT: i32 = 1 << 30;
 
 pub(super) struct Snapshot {
     pub(super) settings: Settings,
@@ -37,7 +39,58 @@ pub(super) struct Table {
     pub(super) columns: Vec<(Column, bool)>,
 }
 
+impl Table {
+    /// Returns the oid of the primary key's constraint, which is also that of its index.
+    pub(super) const fn key_oid(&self) -> i32 {
+        self.oid ^ KEY_BIT
+    }
+
+    pub(super) fn key_name(&self) -> String {
+        format!("{}_pkey", self.relation.name)
+    }
+
+    /// Returns the numbers of the key's columns, if the table has a key and its columns are loaded.
+    pub(super) fn key_numbers(&self) -> Option<Vec<usize>> {
+        let number = |name: &String| {
+            let index = self.columns.iter().position(|(it, _)| it.name == *name);
+            Some(index? + 1)
+        };
+        let numbers: Vec<usize> = self
+            .relation
+            .key
+            .iter()
+            .map(number)
+            .collect::<Option<_>>()?;
+        (!numbers.is_empty()).then_some(numbers)
+    }
+
+    /// Returns the columns of the key as SQL lists them.
+    pub(super) fn key_list(&self) -> String {
+        Vec::from_iter(self.relation.key.iter().map(|name| quote_ident(name))).join(", ")
+    }
+
+    pub(super) fn index_definition(&self) -> String {
+        let Relation { schema, name, .. } = &self.relation;
+        let [index, schema, name] = [&self.key_name(), schema, name].map(|it| quote_ident(it));
+        let columns = self.key_list();
+        format!("CREATE UNIQUE INDEX {index} ON {schema}.{name} USING btree ({columns})")
+    }
+}
+
 impl Snapshot {
+    /// Returns the tables and materialized views that have a primary key.
+    pub(super) fn keyed(&self) -> impl Iterator<Item = &Table> {
+        self.tables
+            .values()
+            .filter(|it| !it.relation.key.is_empty())
+    }
+
+    /// Finds a table by its [`Table::key_oid`].
+    pub(super) fn table_of_key(&self, oid: &str) -> Option<&Table> {
+        let table = self.tables.get(&(oid.parse::<i32>().ok()? ^ KEY_BIT));
+        table.filter(|it| !it.relation.key.is_empty())
+    }
+
     pub(super) fn new(settings: Settings) -> Self {
         Self {
             schemas: settings.schemas(),
@@ -83,7 +136,12 @@ impl Snapshot {
             if oids.contains(&table.oid)
                 && let Some(schema) = relations.columns(&table.relation).await
             {
-                let nullable = schema.fields().iter().map(|field| field.is_nullable());
+                // The key of a view can have NULL, as that of a group.
+                let Relation { kind, key, .. } = &table.relation;
+                let is_required =
+                    |name: &String| *kind == RelationKind::Topic && key.contains(name);
+                let fields = schema.fields().iter();
+                let nullable = fields.map(|it| it.is_nullable() && !is_required(it.name()));
                 table.columns = Column::all(&schema).into_iter().zip(nullable).collect();
             }
         }

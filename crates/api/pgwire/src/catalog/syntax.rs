@@ -65,6 +65,11 @@ pub(super) fn sql_type(name: &str) -> Option<DataType> {
         .ok()
 }
 
+pub(super) fn expression(text: &str) -> Option<Expr> {
+    let parser = Parser::new(&PostgreSqlDialect {}).try_with_sql(text);
+    parser.ok()?.parse_expr().ok()
+}
+
 pub(super) fn take(expr: &mut Expr) -> Expr {
     std::mem::replace(expr, null())
 }

@@ -2,6 +2,7 @@
 //! columns that `datafusion-pg-catalog` has from a real PostgreSQL.
 
 mod definitions;
+mod keys;
 
 use self::definitions::{DEFINITIONS, Definition};
 use super::snapshot::Snapshot;
@@ -25,14 +26,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 /// Columns whose type is an array of column numbers or oids.
-const NUMBER_ARRAYS: [&str; 6] = [
-    "conkey",
-    "confkey",
-    "indkey",
-    "indoption",
-    "indclass",
-    "proargtypes",
-];
+const NUMBER_ARRAYS: [&str; 1] = ["proargtypes"];
 
 /// The parts of `datafusion-pg-catalog` that stay in memory.
 pub(super) struct Library {
@@ -164,6 +158,9 @@ fn column(word: &str) -> (Field, Value) {
         },
         (None, Some((name, "list"))) => {
             (name, DataType::new_list(DataType::Utf8, true), Value::Null)
+        }
+        (None, Some((name, "ints"))) => {
+            (name, DataType::new_list(DataType::Int32, true), Value::Null)
         }
         (None, Some((name, _))) => (name, DataType::Int32, Value::Null),
         (None, None) => (word, DataType::Utf8, Value::Null),

@@ -15,8 +15,9 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-/// Catalog tables with one row per column.
-const OF_COLUMNS: [&str; 2] = ["pg_attribute", "columns"];
+/// Catalog tables with one row per column, or with the numbers of a key's columns.
+const OF_COLUMNS: [&str; 4] = ["pg_attribute", "columns", OF_KEYS[0], OF_KEYS[1]];
+const OF_KEYS: [&str; 2] = ["pg_constraint", "pg_index"];
 
 /// Returns the oids of the tables.
 pub(super) fn tables(query: &Query, snapshot: &Snapshot) -> BTreeSet<i32> {
@@ -73,10 +74,12 @@ impl Visitor for Finder<'_> {
                 conditions.any(|condition| joins(condition, columns, class))
             }));
             let snapshot = self.snapshot;
+            let needs_key = OF_KEYS.contains(&columns.name.as_str());
             let wanted = snapshot.tables.values().filter(|table| {
-                restricted.iter().all(|source| {
-                    filter.is_none_or(|filter| source.may_pass(filter, table, snapshot))
-                })
+                !(needs_key && table.relation.key.is_empty())
+                    && restricted.iter().all(|source| {
+                        filter.is_none_or(|filter| source.may_pass(filter, table, snapshot))
+                    })
             });
             self.oids.extend(wanted.map(|table| table.oid));
         }
@@ -160,7 +163,13 @@ impl Source<'_> {
     }
 
     fn is_oid(&self, expr: &Expr) -> bool {
-        self.is(expr, ("pg_class", "oid")) || self.is(expr, ("pg_attribute", "attrelid"))
+        let columns = [
+            ("pg_class", "oid"),
+            ("pg_attribute", "attrelid"),
+            ("pg_constraint", "conrelid"),
+            ("pg_index", "indrelid"),
+        ];
+        columns.into_iter().any(|column| self.is(expr, column))
     }
 
     fn is(&self, expr: &Expr, (table, column): (&str, &str)) -> bool {
@@ -219,7 +228,7 @@ fn joins(condition: &Expr, one: &Source<'_>, other: &Source<'_>) -> bool {
 }
 
 /// Returns the text of a literal or a parameter.
-fn constant(expr: &Expr) -> Option<&str> {
+pub(super) fn constant(expr: &Expr) -> Option<&str> {
     use DataType::{BigInt, Integer, Text, Varchar};
     match expr {
         Expr::Nested(expr)

@@ -1,5 +1,6 @@
 //! Columns and rows of the catalog tables, as in PostgreSQL 15.
 
+use super::keys;
 use crate::catalog::snapshot::{ROLE, Snapshot, Table};
 use crate::values::{Column, types};
 use millstream_sql::RelationKind;
@@ -9,7 +10,7 @@ type Rows = fn(&Snapshot) -> Vec<Value>;
 
 pub(super) struct Definition {
     pub(super) name: &'static str,
-    /// One word per column: `name` for text, `name:int`, `name:list`, or `name=default` with the
+    /// One word per column: `name` for text, `name:int`, `name:list`, `name:ints`, or `name=default` with the
     /// type of the default.
     pub(super) columns: &'static str,
     /// Returns objects with the values that differ from the defaults. `None` for a table that is
@@ -97,7 +98,23 @@ pub(super) const DEFINITIONS: &[Definition] = &[
         |snapshot| of_kind(snapshot, RelationKind::MaterializedView, "matview"),
         "schemaname matviewname matviewowner tablespace hasindexes=false ispopulated=true definition",
     ),
-    empty("pg_indexes", "schemaname tablename indexname tablespace indexdef"),
+    table(
+        "pg_constraint",
+        keys::constraints,
+        "oid:int conname connamespace:int contype=p condeferrable=false condeferred=false convalidated=true conrelid:int
+         contypid=0 conindid:int conparentid=0 confrelid=0 confupdtype confdeltype confmatchtype conislocal=true
+         coninhcount=0 connoinherit=true conkey:ints confkey:ints conpfeqop:ints conppeqop:ints conffeqop:ints
+         confdelsetcols:ints conexclop:ints conbin",
+    ),
+    table(
+        "pg_index",
+        keys::indexes,
+        "indexrelid:int indrelid:int indnatts:int indnkeyatts:int indisunique=true indnullsnotdistinct=false
+         indisprimary=true indisexclusion=false indimmediate=true indisclustered=false indisvalid=true indcheckxmin=false
+         indisready=true indislive=true indisreplident=false indkey:ints indcollation:ints indclass:ints indoption:ints
+         indexprs indpred",
+    ),
+    table("pg_indexes", keys::index_definitions, "schemaname tablename indexname tablespace indexdef"),
     table(
         "schemata",
         |snapshot| {
@@ -131,18 +148,23 @@ pub(super) const DEFINITIONS: &[Definition] = &[
          datetime_precision:int collation_name domain_name udt_catalog=millstream udt_schema=pg_catalog udt_name
          is_identity=NO identity_generation is_generated=NEVER generation_expression is_updatable=NO",
     ),
-    empty(
+    table(
         "table_constraints",
-        "constraint_catalog constraint_schema constraint_name table_catalog table_schema table_name constraint_type",
+        |snapshot| snapshot.keyed().map(keys::standard_constraint).collect(),
+        "constraint_catalog=millstream constraint_schema constraint_name table_catalog=millstream table_schema table_name
+         constraint_type is_deferrable=NO initially_deferred=NO enforced=YES",
     ),
-    empty(
+    table(
         "key_column_usage",
-        "constraint_catalog constraint_schema constraint_name table_catalog table_schema table_name column_name
-         ordinal_position:int position_in_unique_constraint:int",
+        keys::standard_columns,
+        "constraint_catalog=millstream constraint_schema constraint_name table_catalog=millstream table_schema table_name
+         column_name ordinal_position:int position_in_unique_constraint:int",
     ),
-    empty(
+    table(
         "constraint_column_usage",
-        "table_catalog table_schema table_name column_name constraint_catalog constraint_schema constraint_name",
+        keys::standard_columns,
+        "table_catalog=millstream table_schema table_name column_name constraint_catalog=millstream constraint_schema
+         constraint_name",
     ),
     empty(
         "referential_constraints",
@@ -159,9 +181,13 @@ fn classes(snapshot: &Snapshot) -> Vec<Value> {
             RelationKind::MaterializedView => "m",
         };
         let namespace = snapshot.namespaces.get(&relation.schema);
-        json!({"oid": oid, "relname": relation.name, "relnamespace": namespace, "relkind": kind})
+        json!({
+            "oid": oid, "relname": relation.name, "relnamespace": namespace, "relkind": kind,
+            "relhasindex": !relation.key.is_empty(),
+        })
     };
-    snapshot.tables.values().map(row).collect()
+    let indexes = keys::index_classes(snapshot);
+    snapshot.tables.values().map(row).chain(indexes).collect()
 }
 
 fn attributes(snapshot: &Snapshot) -> Vec<Value> {
@@ -222,7 +248,7 @@ fn of_kind(snapshot: &Snapshot, kind: RelationKind, prefix: &str) -> Vec<Value> 
         let owner = format!("{prefix}owner");
         json!({
             "schemaname": relation.schema, name: relation.name, owner: snapshot.settings.user,
-            "definition": relation.definition,
+            "definition": relation.definition, "hasindexes": !relation.key.is_empty(),
         })
     };
     snapshot

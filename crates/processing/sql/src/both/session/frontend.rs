@@ -5,6 +5,7 @@ use super::access::Right;
 use super::saved_views::WithViews;
 use crate::both::calls::prefetch::Prefetch;
 use crate::both::catalog::PUBLIC;
+use crate::both::view::encoding::COPY;
 use crate::worker::planner::Planner;
 use crate::{Error, SystemTable, is_sql_table};
 use arrow::datatypes::SchemaRef;
@@ -61,6 +62,8 @@ pub struct Relation {
     pub kind: RelationKind,
     /// Query of a view, or statement of a materialized view.
     pub definition: Option<String>,
+    /// Columns of the primary key, if it has one.
+    pub key: Vec<String>,
     pub is_readable: bool,
     pub is_writable: bool,
 }
@@ -107,6 +110,10 @@ impl Relations {
                     .log
                     .topic(&name)
                     .is_some_and(|topic| is_sql_table(&topic));
+            let key = match kind {
+                RelationKind::View => Vec::new(),
+                _ => self.key(&name),
+            };
             let parts = split_schema(&name).filter(|_| is_of_sql);
             let (schema, name) = parts.unwrap_or((schema.as_str(), name.as_str()));
             Relation {
@@ -114,6 +121,7 @@ impl Relations {
                 name: name.to_owned(),
                 kind,
                 definition,
+                key,
                 is_readable,
                 is_writable,
             }
@@ -148,6 +156,19 @@ impl Relations {
         };
         let tables = WithViews(self.0.clone()).schema(schema)?;
         Some(tables.table(name).await.ok()??.schema())
+    }
+
+    /// A view with equal rows numbers them in its key, but not in its columns.
+    fn key(&self, name: &str) -> Vec<String> {
+        let context = &self.0.context;
+        if !context.log.topic(name).is_some_and(|it| it.is_table()) {
+            return Vec::new();
+        }
+        let key = crate::primary_key(name, context.schemas.as_ref());
+        if key.iter().any(|column| column == COPY) {
+            return Vec::new();
+        }
+        key
     }
 
     async fn prefetch(&self, step: Prefetch) {
