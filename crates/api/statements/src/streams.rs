@@ -7,7 +7,7 @@ use crate::remainders::{Remainder, Remainders};
 use millstream_access::{Caller, Right, Steps};
 use millstream_metadata::{Schema as Content, SchemaType};
 use millstream_runtime::{Clock, Runtime};
-use millstream_schema::{SchemaLookup, keyword};
+use millstream_schema::{SchemaLookup, key_subject, keyword};
 use millstream_sql::{
     Creation, ExistingNames, ExistingTopic, OwnedSchema, StreamSpec, decide_stream,
     drop_stream_name, drops_view,
@@ -160,8 +160,30 @@ impl Streams {
             .caller
             .harm_of(&self.host, id, spec.flow(), effects)
             .await;
-        let mut created = self.deploy(&client.caller, *spec, rollout).await?;
+        let old = existing_names.stream.as_ref();
+        let mut created = self.deploy_stream(client, (*spec, old), rollout).await?;
         created.warning = (!harm.is_empty()).then(|| harm.join("; "));
+        Ok(created)
+    }
+
+    /// Deploys a stream in place of `old`, and says what becomes of a table that it reads.
+    async fn deploy_stream(
+        &self,
+        client: &Client,
+        (spec, old): (StreamSpec, Option<&StreamSpec>),
+        rollout: Rollout,
+    ) -> Result<Created, TaskError> {
+        let key = StreamSpec::key(&spec.name);
+        let is_changed =
+            old.is_some_and(|old| old.output == spec.output && old.query != spec.query);
+        let stale = (is_changed && self.host.keeps_key(&key)).then(|| format!(
+            "rows keep the results of the earlier query until they change; `millstream reprocess stream/{}` computes all again",
+            key.name
+        ));
+        let created = self.deploy(&client.caller, spec, rollout).await?;
+        self.host.declare_output(&key).await;
+        let events = self.host.events_warning(&key);
+        client.warnings.lock().extend(events.or(stale));
         Ok(created)
     }
 
@@ -335,6 +357,7 @@ impl Streams {
                 value["view"]["schema_ids"][subject] = Value::Null;
             }
         }
+        self.copy_key_schema(&spec, &mut change);
         let current = self.host.deployment(&key);
         if current.as_ref().is_some_and(|it| it.pending.is_some()) {
             let message = format!("another command is changing {:?}: try again", spec.name);
@@ -360,6 +383,25 @@ impl Streams {
             remainder: None,
             is_view: spec.view.is_some(),
         })
+    }
+
+    /// Gives the output of a stream the schema of the keys that it keeps, unless they are JSON.
+    fn copy_key_schema(&self, spec: &StreamSpec, change: &mut CatalogChange) {
+        let keeps_keys = spec.unchanged_columns.is_some() && spec.partition_by.is_empty();
+        let subject = key_subject(&spec.output);
+        if let Some(latest) = self.lookup.latest(&key_subject(&spec.input))
+            && latest.schema_type == millstream_schema::SchemaType::Avro
+            && latest.references.is_empty()
+            && keeps_keys
+            && self.lookup.latest(&subject).is_none()
+        {
+            let schema = Content {
+                schema_type: SchemaType::Avro,
+                text: latest.text,
+                references: Vec::new(),
+            };
+            change.register(&subject, schema, None);
+        }
     }
 
     /// Waits while a new stream creates its topic, which the client's next statement may read.

@@ -2,7 +2,7 @@
 //! defaults differ between clusters.
 
 use millstream_operations::{Action, Change, FieldChange};
-use millstream_types::{LAKE_ENABLE, PRODUCE_FUNCTION, TopicConfig};
+use millstream_types::{LAKE_ENABLE, PRIMARY_KEY, PRODUCE_FUNCTION, TopicConfig};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,8 +62,10 @@ impl Declared {
         };
         self.compare_counts(stored, &mut change)?;
         let mut own = own_options(stored);
-        // The maker of a table declares its key.
-        own.remove(millstream_types::PRIMARY_KEY);
+        // The maker of a table declares its key, and without compaction its rows would expire.
+        if own.remove(PRIMARY_KEY).is_some() {
+            own.remove(CLEANUP_POLICY);
+        }
         let is_tiered = value_in(&stored["options"], TIERED) == "true";
         if is_tiered && configs.get(TIERED).is_some_and(|on| on == "true") {
             own.retain(|name, _| !KEPT_IF_TIERED.contains(&name.as_str()));

@@ -63,6 +63,26 @@ fn view(topic: &Topic) -> TopicView {
 }
 
 impl Router {
+    async fn alter_option(
+        &self,
+        (id, name): (TopicId, &str),
+        option: &str,
+        operation: Operation,
+    ) -> Result<(), Error> {
+        let request = IncrementalAlter {
+            resource: Resource::Topic(TopicRef::Id(id)),
+            changes: vec![Alter {
+                name: option.to_owned(),
+                operation,
+            }],
+            validate_only: false,
+        };
+        let altered = self.quorum.ask(request).await;
+        altered.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        self.wait_for_config(name).await;
+        Ok(())
+    }
+
     /// Creates a topic with these numbers of partitions and replicas.
     ///
     /// # Errors
@@ -257,18 +277,17 @@ impl Topics for Router {
             [] => Operation::Delete,
             _ => Operation::Set(primary_key_option(columns)),
         };
-        let request = IncrementalAlter {
-            resource: Resource::Topic(TopicRef::Id(topic.id)),
-            changes: vec![Alter {
-                name: PRIMARY_KEY.to_owned(),
-                operation,
-            }],
-            validate_only: false,
+        self.alter_option((topic.id, name), PRIMARY_KEY, operation)
+            .await
+    }
+
+    async fn compact(&self, name: &str) -> Result<(), Error> {
+        let Some(topic) = Topics::topic(self, name) else {
+            return Ok(());
         };
-        let altered = self.quorum.ask(request).await;
-        altered.map_err(|error| Error::new(error.kind(), error.to_string()))?;
-        self.wait_for_config(name).await;
-        Ok(())
+        let operation = Operation::Set("compact".to_owned());
+        self.alter_option((topic.id, name), "cleanup.policy", operation)
+            .await
     }
 
     async fn delete(&self, topic: &TopicView) -> Result<(), Error> {

@@ -8,6 +8,7 @@ use crate::{Caller, Error, FunctionSpec, KeyState, LogLine, Ports, Values};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
 use millstream_secret as secret;
+use millstream_task::function_spec::{self, Meaning};
 use millstream_task::object::{Footprint, ObjectKind, parse_spec};
 use millstream_task::script::Script;
 use millstream_task::{
@@ -288,6 +289,15 @@ impl Kind for Functions {
         Ok(())
     }
 
+    fn set_meaning(
+        &self,
+        spec: &mut serde_json::Value,
+        _: Option<&serde_json::Value>,
+        newest: Meaning,
+    ) {
+        function_spec::set_meaning(spec, newest);
+    }
+
     async fn validate(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
         self.check(deployment, false).await
     }
@@ -356,6 +366,11 @@ impl Kind for Functions {
         let topics = self.0.topics.as_ref();
         let unusable = stateful::unusable_keys(topics, &deployment.key, &spec).await?;
         unusable.map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    async fn prepare_outputs(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
+        let spec = checked_spec(deployment, self.0.engine.limits())?;
+        crate::table::prepare(&self.0, &spec).await
     }
 
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, millstream_task::Error> {

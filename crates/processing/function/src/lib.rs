@@ -22,6 +22,7 @@ pub mod project;
 mod runner;
 mod spec;
 mod stateful;
+mod table;
 mod values;
 
 pub use caller::Caller;

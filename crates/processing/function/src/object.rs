@@ -35,6 +35,7 @@ impl ObjectKind for FunctionObjects {
             by_key: spec.tables.clone(),
             origin_inputs: spec.inputs.clone(),
             sets_timestamps: true,
+            keys: spec.keys(),
             repeats: repeats.unless_processed(spec.repeats),
             outputs: spec.outputs.clone(),
             addresses: Vec::from_iter(has_http.then(|| "/http".to_owned())),

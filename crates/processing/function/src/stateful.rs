@@ -141,6 +141,7 @@ pub(crate) fn plan(
             start_at: spec.from.unwrap_or_default().into(),
             has_timers: spec.has_state(),
             current_tables: spec.current_tables,
+            loads_tables: !spec.predates_tables(),
             batch_bytes_max: usize::try_from(spec.limits.batch_bytes).unwrap_or(1 << 20),
         },
         policy: spec.on_error,

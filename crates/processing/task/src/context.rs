@@ -1,5 +1,6 @@
 //! State shared by all tasks of a host: ports, limits and backoff.
 
+use crate::output::output_keys::KeyCopies;
 use crate::source::cuts::Cuts;
 use crate::{AuthorRights, Backfill, Config, Error, History, Replay, Starts, TopicView, Topics};
 use millstream_runtime::{Backoff, Runtime, Shutdown};
@@ -22,6 +23,7 @@ pub(crate) struct Context {
     pub backfill: Arc<Backfill>,
     /// Set for the tasks of a deployment that a run of `reprocess` bounds.
     pub replay: Option<Arc<Replay>>,
+    pub key_copies: Arc<KeyCopies>,
     /// The context of each deployment has its own.
     pub checks: crate::Checks,
 }

@@ -1,11 +1,13 @@
 //! Spec of a function. It is in this crate so that the API, projects and the command line share it
 //! without the WebAssembly engine. The crate `function` validates its values.
 
-use crate::object::RepeatPolicy;
+use crate::object::{Keys, Passage, RepeatPolicy};
 use crate::{DeploymentKind, DeploymentSpec, ErrorPolicy, Guarantee, StartAt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+pub use millstream_upgrade::Meaning;
 
 /// Initial position of a function in its inputs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -89,6 +91,13 @@ pub struct FunctionSpec {
     /// Ids of the topics' latest schemas at the deploy, by topic. The node sets them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub schema_ids: BTreeMap<String, i32>,
+    /// Write an event for each change of a table, even if the function could keep the table's key.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub changes: bool,
+    /// Version of the rules for tables at the deploy. The node sets it.
+    #[serde(skip_serializing_if = "Meaning::is_first")]
+    #[schemars(skip)]
+    pub meaning: Meaning,
 }
 
 impl Default for FunctionSpec {
@@ -115,6 +124,8 @@ impl Default for FunctionSpec {
             output_schemas: BTreeMap::new(),
             same_schema: false,
             schema_ids: BTreeMap::new(),
+            changes: false,
+            meaning: Meaning::FIRST,
         }
     }
 }
@@ -153,6 +164,50 @@ impl FunctionSpec {
     #[must_use]
     pub fn has_task(&self) -> bool {
         !self.inputs.is_empty() || self.is_source()
+    }
+
+    /// Returns whether it was deployed before tables had one model.
+    #[must_use]
+    pub fn predates_tables(&self) -> bool {
+        self.meaning < Meaning::TABLES
+    }
+
+    /// Returns its effect on the key of a table that it reads.
+    #[must_use]
+    pub fn keys(&self) -> Keys {
+        match (self.inputs.as_slice(), self.outputs.as_slice()) {
+            _ if self.changes => Keys::Unconcerned,
+            ([], _) | (_, []) => Keys::Unconcerned,
+            _ if self.is_stateful() => Keys::Lost("it has state or looks up tables"),
+            ([_], [output]) if self.same_schema && !self.output_schemas.contains_key(output) => {
+                Keys::Passed(Passage {
+                    columns: None,
+                    filters: true,
+                    is_outdated: self.predates_tables(),
+                })
+            }
+            ([_], [_]) => Keys::Lost("it lacks --same-schema (same_schema in a file)"),
+            _ => Keys::Lost("it has several inputs or outputs"),
+        }
+    }
+}
+
+/// Name of the field [`FunctionSpec::meaning`].
+pub const MEANING: &str = "meaning";
+
+/// Gives a new spec a meaning, if its results depend on that.
+pub fn set_meaning(spec: &mut serde_json::Value, meaning: Meaning) {
+    let has_tables = spec["tables"].as_array().is_some_and(|it| !it.is_empty());
+    let depends = has_tables || spec["same_schema"] == true;
+    let Some(fields) = spec.as_object_mut() else {
+        return;
+    };
+    fields.remove(MEANING);
+    if meaning.is_first() {
+        // Older nodes refuse the field, and write events without it.
+        fields.remove("changes");
+    } else if depends {
+        fields.insert(MEANING.to_owned(), meaning.0.into());
     }
 }
 

@@ -18,6 +18,7 @@ mod room;
 mod sinks;
 mod standbys;
 mod stopped;
+mod tables;
 mod verify;
 mod wait;
 
@@ -122,6 +123,7 @@ impl Host {
             metrics,
             author_rights: Arc::default(),
             replay: None,
+            key_copies: Arc::default(),
             checks: crate::Checks::default(),
         });
         let footprints = Arc::new(Footprints {

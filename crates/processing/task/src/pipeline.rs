@@ -65,6 +65,11 @@ impl Pipeline {
         self.footprints.values().map(|(_, one)| one.as_ref())
     }
 
+    pub fn deployments(&self) -> impl Iterator<Item = (&DeploymentKey, &Footprint)> {
+        let all = self.footprints.iter();
+        all.map(|(key, (_, one))| (key, one.as_ref()))
+    }
+
     pub fn needs_origins(&self, topic: &str) -> bool {
         self.timed.iter().any(|name| matches_pattern(name, topic))
     }

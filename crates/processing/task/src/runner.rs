@@ -15,6 +15,7 @@ use crate::input::start;
 use crate::notes::Notes;
 use crate::output::dead_letters;
 use crate::output::handle::{Job, TaskHandle};
+use crate::output::table::{Step, TableOutput};
 use crate::repeats::RepeatFilter;
 use crate::source::barriers::Barrier;
 use crate::source::positions::Positions;
@@ -106,6 +107,10 @@ impl Attempt for OperatorAttempt<'_> {
         let shards = runner
             .retry(|| runner.shard.start_others(&runner.deployment))
             .await?;
+        if let Some(keys) = self.job.output_keys() {
+            let reset = || keys.reset(&runner.context, &self.plan.outputs[0]);
+            runner.retry(reset).await?;
+        }
         let now = runner.context.runtime.clock.elapsed();
         let is_first = self.began.replace(now).is_none();
         let operation = OperatorRun {
@@ -298,13 +303,13 @@ impl Runner {
             .unwrap_or(1);
         let chosen = self.kind.output_partitions(&self.deployment);
         let of_outputs = chosen.unwrap_or(partitions);
-        self.retry(|| start::create_topics(&self.context, &plan.outputs, of_outputs, &inputs))
-            .await?;
+        let table = self.create_outputs(&plan, of_outputs, &inputs).await?;
         let letters = plan.dead_letter_topic.as_deref();
         self.retry(|| dead_letters::create(&self.context, letters, partitions))
             .await?;
         let job = Arc::new(Job {
             repeats: self.repeats.clone(),
+            table,
             context: self.context.clone(),
             key: self.deployment.key.clone(),
             generation: self.deployment.generation,
@@ -326,6 +331,28 @@ impl Runner {
             began: None,
         };
         supervise(&mut attempt, &self.policy(None, OnFailure::Escalate)).await
+    }
+
+    /// Creates the missing outputs. Returns the table of a step that keeps its input's key.
+    async fn create_outputs(
+        &self,
+        plan: &Plan,
+        partitions: i32,
+        inputs: &[TopicView],
+    ) -> Result<Option<TableOutput>, Halt> {
+        self.retry(|| self.kind.prepare_outputs(&self.deployment))
+            .await?;
+        let key = self.deployment.key.deployment();
+        let step = Step {
+            topics: self.context.topics.as_ref(),
+            all: &self.repeats.all,
+            key: &key,
+            own: &self.repeats.own,
+        };
+        let is_table = self.retry(|| step.prepare(partitions)).await?;
+        self.retry(|| start::create_topics(&self.context, &plan.outputs, partitions, inputs))
+            .await?;
+        Ok(is_table.then(|| TableOutput::new(step.own)))
     }
 
     /// Starts the transaction of the next attempt if the plan has exactly-once outputs. In any case

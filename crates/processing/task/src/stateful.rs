@@ -184,6 +184,8 @@ pub enum StatefulMode {
         has_timers: bool,
         /// Set if all changes of tables precede the records, whatever their timestamps.
         current_tables: bool,
+        /// Set if the records that wait for a new table see all its rows, as in a stream.
+        loads_tables: bool,
         /// Maximum number of log bytes in one read.
         batch_bytes_max: usize,
     },

@@ -356,6 +356,7 @@ impl Task {
 
     /// Writes and counts the results of processed records.
     async fn finish(&mut self, batch: &Batch, outcome: Outcome) -> Result<(), Halt> {
+        let outcome = self.handle.with_deletes(&batch.records, outcome).await?;
         let len = batch.records.len();
         let dropped = if self.handle.job.outputs.is_empty() {
             Vec::new()

@@ -516,7 +516,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
     let is_new_author = caller.author().map(|new| new.user).as_deref() != author(&stored);
     described["may_take_over"] = json!(is_new_author && caller.may_change(&stored));
     described["warning"] =
-        json!(cycle_warning(node, caller, key).or_else(|| untyped_warning(node, &stored)));
+        json!(cycle_warning(node, caller, key).or_else(|| output_warning(node, &stored)));
     if !status.shards.is_empty() {
         described["shards"] = json!(status.shards);
     }
@@ -530,6 +530,14 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
             .collect::<Vec<_>>()
     );
     Ok(Json(described))
+}
+
+fn output_warning(node: &Node, stored: &Deployment) -> Option<String> {
+    let all = [
+        untyped_warning(node, stored),
+        node.host.events_warning(&stored.key),
+    ];
+    all.into_iter().flatten().reduce(|a, b| format!("{a}; {b}"))
 }
 
 /// Names an output of a function or rule that lacks a schema although an input has one.

@@ -23,6 +23,9 @@ use serde_json::{Value, json};
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
+/// End of the name of a table whose changes are read as events.
+const CHANGES: &str = "$changes";
+
 const DEPLOY_EXAMPLES: &str = r"Examples:
   millstream function deploy large large.js --input orders --to large_orders
   millstream function new discount --language rust
@@ -83,7 +86,8 @@ struct Deploy {
     /// A script in JavaScript or TypeScript, or the file that `function build` writes.
     file: PathBuf,
     /// An input topic. Can be repeated. Without one, a function with outputs is a polling source,
-    /// and any other only serves SQL, connectors, rules and checks on produce.
+    /// and any other only serves SQL, connectors, rules and checks on produce. With
+    /// 'TABLE$changes', the function writes events even if it could keep the table's key.
     #[arg(long, short)]
     input: Vec<String>,
     /// An output topic. Can be repeated: the function addresses its outputs by name or position.
@@ -203,8 +207,10 @@ impl Deploy {
         if self.current_tables && self.tables.is_empty() && kept.tables.is_empty() {
             return Err(Error::Usage("--current-tables needs --table".to_owned()));
         }
+        let topic = |name: &String| name.strip_suffix(CHANGES).unwrap_or(name).to_owned();
         let mut spec = FunctionSpec {
-            inputs: self.input.clone(),
+            inputs: self.input.iter().map(topic).collect(),
+            changes: self.input.iter().any(|name| name.ends_with(CHANGES)),
             outputs: self.outputs.clone(),
             settings: settings::parse(&self.settings)?,
             on_error: match self.on_error {
@@ -268,7 +274,7 @@ impl StateOptions {
 impl Options for Deploy {
     const FIELDS: Fields = &[
         ("file", "component schema_ids"),
-        ("input", "inputs"),
+        ("input", "inputs changes"),
         ("allow_http", "http"),
         ("at_least_once", "processing_guarantee"),
         ("cpu_ms", "limits/cpu_ms"),

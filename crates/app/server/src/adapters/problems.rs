@@ -100,6 +100,10 @@ impl NodeProblems {
                     status.counts.deletes_dropped,
                     &graph,
                 ));
+                let unkept = self.host.unkept_key(&key, &object.footprint);
+                problems.extend(
+                    unkept.map(|text| Problem::new(Kind::KeyNotKept, object.subject(), text)),
+                );
                 let stored = object.kind.kind.stored_time(&status);
                 problems.extend(stored.and_then(|stored| of_stored_time(object, stored, now)));
             }

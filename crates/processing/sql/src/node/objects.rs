@@ -43,6 +43,7 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
         inputs: spec.inputs().to_vec(),
         outputs: vec![spec.output.clone()],
         changes_keys: !spec.partition_by.is_empty(),
+        keys: spec.keys(),
         sets_timestamps: spec.sets_timestamps,
         repeats,
         dead_letters: Vec::from_iter(spec.dead_letter_topic()),

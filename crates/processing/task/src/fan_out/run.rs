@@ -51,6 +51,7 @@ impl RunningLane {
             self.board.set_active();
             Arc::new(Job {
                 repeats: self.repeats.clone(),
+                table: None,
                 context: context.clone(),
                 key: key.clone(),
                 generation: self.generation,

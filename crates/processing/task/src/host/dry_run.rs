@@ -100,6 +100,7 @@ impl Host {
     pub(super) fn check_start(&self, next: &Deployment) -> Result<(), Error> {
         self.check_runs(next)?;
         let footprint = self.kind(next.key.kind)?.footprint(next);
+        self.check_tables(&next.key, &footprint)?;
         let topics = &self.inner.context.topics;
         let written = footprint.owned.iter().chain(&footprint.outputs);
         let mut written = written.flat_map(|name| expand_pattern(name, topics.as_ref()));

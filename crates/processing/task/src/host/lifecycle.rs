@@ -636,6 +636,7 @@ impl Host {
         let had_lanes = !next.spans.is_empty();
         next.spans = self.kind(next.key.kind)?.spans(&next).await?;
         let stored = self.put(next.with_author(author)).await?;
+        Box::pin(self.declare_output(&stored.key)).await;
         if had_lanes {
             self.replaced(&stored).await;
         }

@@ -80,7 +80,7 @@ impl Host {
                 () = &mut sweep => {}
             }
             let changes = Some(RoleChanges::new(&self));
-            let mut unneeded = BTreeSet::new();
+            let mut unneeded = self.unused_key_copies();
             for (key, partition) in self.changelogs() {
                 let role = self.role(&key, partition);
                 if role == Role::Unrelated {

@@ -1,7 +1,7 @@
 //! The topics, objects, addresses and secrets that a spec names.
 
 use super::flow::Flow;
-use super::{ObjectId, Repeats, TopicNeed};
+use super::{Keys, ObjectId, Repeats, TopicNeed};
 use crate::{ErrorPolicy, FunctionReference};
 use serde::Serialize;
 use serde_json::Value;
@@ -29,6 +29,8 @@ pub struct Footprint {
     pub state_inputs: Vec<String>,
     /// Set if it moves records to new keys, which a tombstone can lack the columns for.
     pub changes_keys: bool,
+    /// Effect on the primary key of a table that it reads.
+    pub keys: Keys,
     /// Set if it can give its results timestamps of its own choice, such as a time in the record.
     pub sets_timestamps: bool,
     /// Topics that get its results. A function can also have prefixes, such as `events.*`.

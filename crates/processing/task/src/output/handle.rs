@@ -5,7 +5,9 @@ use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
 use crate::input::{Damage, Input};
 use crate::output::dead_letters::DeadLetterTopic;
+use crate::output::output_keys::OutputKeys;
 use crate::output::policy::{self, Decision, Origin};
+use crate::output::table::{self, Results, TableOutput};
 use crate::output::writer::{Write, Writer};
 use crate::repeats::RepeatFilter;
 use crate::script::split_stack;
@@ -15,7 +17,7 @@ use crate::{DeploymentKey, Error, ErrorPolicy, Failure, Outcome, Output, Report,
 use millstream_record::Columns;
 use millstream_runtime::{Backoff, Shutdown};
 use millstream_types::{ErrorKind, Offset};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +34,14 @@ pub(crate) struct Job {
     pub instruments: TaskMetrics,
     pub commit_interval: Duration,
     pub repeats: Arc<RepeatFilter>,
+    /// Set if the only output is a table with the key of the input.
+    pub table: Option<TableOutput>,
+}
+
+impl Job {
+    pub fn output_keys(&self) -> Option<&OutputKeys> {
+        self.table.as_ref()?.keys.as_ref()
+    }
 }
 
 /// State of one task, except for its operator and its position.
@@ -75,6 +85,31 @@ impl TaskHandle {
         self.job.context.back_off(backoff, &self.shutdown).await
     }
 
+    /// Adds the deletes that a table needs to the outcome of an operator. It can wait for long, so it
+    /// must precede the permit to write.
+    pub async fn with_deletes(&self, input: &Columns, outcome: Outcome) -> Result<Outcome, Halt> {
+        let Some(table) = &self.job.table else {
+            return Ok(outcome);
+        };
+        let results = Results::new(input, outcome);
+        let mut backoff = self.job.context.backoff();
+        let present = loop {
+            let present = tokio::select! {
+                biased;
+                present = table.present(&self.job.context, input, &results) => present,
+                () = self.shutdown.requested() => return Err(Halt::Stopped),
+            };
+            match present {
+                Ok(present) => break present,
+                Err(error) => self.retry(error, &mut backoff).await?,
+            }
+        };
+        if backoff.failures() > 0 {
+            self.progress.recovered();
+        }
+        Ok(table::complete(input, results, present.as_ref()))
+    }
+
     /// Writes the results of a batch. If the task must stop, returns the offset and the error; all
     /// results before that offset are written.
     pub async fn write_results(
@@ -87,7 +122,7 @@ impl TaskHandle {
             self.mark_origins(input, output, &topic, |_| &self.input);
         }
         let origin = self.origin();
-        let outcome = self.fail_rejected_outputs(input, outcome).await;
+        let (outcome, mut without_row) = self.fail_rejected_outputs(input, outcome).await;
         let decision = policy::decide(input, outcome, self.job.policy, &origin);
         let mut refused = Vec::new();
         for output in &decision.writes {
@@ -108,6 +143,11 @@ impl TaskHandle {
             let error = Error::new(ErrorKind::Unavailable, first.message.clone());
             transaction.mark_failed(error.clone());
             return Err(Halt::Aborted(error));
+        }
+        if self.job.table.is_some() && self.job.policy != ErrorPolicy::Fail {
+            without_row.extend(refused.iter().map(|failure| failure.input));
+            let deletes = table::deletes_of_refused(input, &without_row);
+            self.write(input, &deletes, &|_| 0).await?;
         }
         self.skip_failures(input, &decision).await?;
         refused.sort_by_key(|failure| failure.input);
@@ -190,8 +230,12 @@ impl TaskHandle {
 
     /// Fails each input with an output that its topic would refuse. This happens before any write:
     /// otherwise the other outputs would be written again when the task resumes, or when a dead
-    /// letter is sent back.
-    async fn fail_rejected_outputs(&self, input: &Columns, mut outcome: Outcome) -> Outcome {
+    /// letter is sent back. Also returns these inputs.
+    async fn fail_rejected_outputs(
+        &self,
+        input: &Columns,
+        mut outcome: Outcome,
+    ) -> (Outcome, BTreeSet<u32>) {
         let mut failed = BTreeMap::new();
         for output in &mut outcome.outputs {
             let times = output.records.timestamps.iter_mut().zip(&output.inputs);
@@ -211,7 +255,8 @@ impl TaskHandle {
                     .or_insert_with(|| rejected(topic, &message));
             }
         }
-        policy::with_failures(outcome, failed)
+        let inputs = failed.keys().copied().collect();
+        (policy::with_failures(outcome, failed), inputs)
     }
 
     /// Returns whether [`Self::fail_rejected_outputs`] would now fail one of these records.
@@ -303,6 +348,10 @@ impl TaskHandle {
             timestamp: &timestamp,
         };
         let refused = self.writer().write(&write).await?;
+        if let Some(keys) = self.job.output_keys() {
+            let inputs = refused.iter().map(|(at, _)| output.inputs[*at as usize]);
+            keys.note(output, &inputs.collect()).await;
+        }
         let written = (output.records.len() - refused.len()) as u64;
         self.job.instruments.records_out.add(written);
         self.progress

@@ -208,7 +208,7 @@ fn partition_of(topic: &TopicView, chunk: &Chunk) -> TopicPartition {
     TopicPartition::new(topic.id, PartitionIndex(chunk.partition))
 }
 
-fn deleted(topic: &str) -> Error {
+pub(super) fn deleted(topic: &str) -> Error {
     Error::new(
         ErrorKind::NotFound,
         format!("the output topic {topic:?} does not exist any more: create it and resume"),

@@ -269,7 +269,7 @@ pub trait Kind: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Adds the version of meaning to a spec with SQL that replaces the spec `current`.
+    /// Adds the version of meaning to a spec that replaces the spec `current`.
     fn set_meaning(
         &self,
         spec: &mut serde_json::Value,
@@ -373,6 +373,13 @@ pub trait Kind: Send + Sync + 'static {
     /// Checks that a generation fits the stored state, before its shards start or, if it has no
     /// state, before it deletes that state. An error stops the deployment and keeps the state.
     async fn check_state(&self, deployment: &Deployment) -> Result<(), Error> {
+        let _ = deployment;
+        Ok(())
+    }
+
+    /// Called before the outputs of a [`Plan`] are created, once its inputs exist. After a retriable
+    /// error it is called again.
+    async fn prepare_outputs(&self, deployment: &Deployment) -> Result<(), Error> {
         let _ = deployment;
         Ok(())
     }

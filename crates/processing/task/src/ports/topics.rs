@@ -315,6 +315,11 @@ pub trait Topics: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Sets a topic's `cleanup.policy` to `compact`, except in a port that stores no options.
+    async fn compact(&self, _topic: &str) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Deletes a topic. A port for readers keeps the default, which refuses.
     async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
         Err(Error::new(

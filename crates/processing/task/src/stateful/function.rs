@@ -15,6 +15,7 @@ use millstream_types::TimestampMs;
 pub(super) struct Function {
     pub has_timers: bool,
     pub current_tables: bool,
+    pub loads_tables: bool,
     pub batch_bytes_max: usize,
     /// Handle for the results of timers, once the task has started.
     pub timers: Option<TaskHandle>,
@@ -30,6 +31,8 @@ impl TimerMode for Function {
             bytes_max: self.batch_bytes_max,
             join: if self.current_tables {
                 Join::Current
+            } else if self.loads_tables {
+                Join::Ordered
             } else {
                 Join::Versioned
             },

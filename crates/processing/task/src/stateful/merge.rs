@@ -32,9 +32,9 @@ pub(super) enum Join {
     Final,
     /// A function with `--current-tables` sees all changes from before the read of the record.
     Current,
-    /// A stream sees the changes up to the record's timestamp, and all rows of a new table.
+    /// A stream or function sees the changes up to the record's timestamp, and all rows of a new table.
     Ordered,
-    /// A function sees only the changes up to the record's timestamp.
+    /// A function from before tables sees only the changes up to the record's timestamp.
     Versioned,
 }
 

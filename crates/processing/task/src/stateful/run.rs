@@ -96,6 +96,7 @@ impl Runner {
     pub(crate) async fn run_stateful(&self, plan: StatefulPlan) -> Result<(), Halt> {
         let job = Arc::new(Job {
             repeats: self.repeats.clone(),
+            table: None,
             context: self.context.clone(),
             key: self.deployment.key.clone(),
             generation: self.deployment.generation,
@@ -194,6 +195,7 @@ impl Runner {
             StatefulMode::Function {
                 has_timers,
                 current_tables,
+                loads_tables,
                 batch_bytes_max,
                 ..
             } => {
@@ -204,6 +206,7 @@ impl Runner {
                 let function = Function {
                     has_timers,
                     current_tables: current_tables || lacks_versions,
+                    loads_tables,
                     batch_bytes_max,
                     timers: None,
                 };

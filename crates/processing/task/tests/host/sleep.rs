@@ -171,6 +171,7 @@ impl Kind for Probe {
                     start_at: StartAt::Earliest,
                     has_timers: false,
                     current_tables: false,
+                    loads_tables: false,
                     batch_bytes_max: 1 << 20,
                 };
             }

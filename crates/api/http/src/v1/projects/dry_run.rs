@@ -23,7 +23,7 @@ use millstream_metadata::admission::Demand;
 use millstream_metadata::topics::PARTITIONS_MAX;
 use millstream_operations::{Action, Change, Proposal, RefillSpec};
 use millstream_secret as secret;
-use millstream_task::function_spec::FunctionSpec;
+use millstream_task::function_spec::{FunctionSpec, MEANING};
 use millstream_task::object::{About, parse_spec, skip_notice};
 use millstream_task::{Deployment, DeploymentKey, DeploymentSpec, Error, LakeSpec, is_pattern};
 use millstream_types::ErrorKind;
@@ -381,7 +381,17 @@ impl<'a> Trial<'a> {
         let Self { node, caller, .. } = *self;
         let current = node.host.deployment(&key);
         let next = self.next_generation(current.clone(), key, spec).await?;
-        if !self.compare(&next.spec) {
+        let mut compared = next.spec.clone();
+        // An upgrade alone changes no function.
+        if let Some(fields) = compared.as_object_mut()
+            && next.key.kind == FunctionSpec::KIND
+            && current
+                .as_ref()
+                .is_some_and(|it| it.spec[MEANING].is_null())
+        {
+            fields.remove(MEANING);
+        }
+        if !self.compare(&compared) {
             // The cause can be a paused view, which must not hold up other changes.
             if let Err(error) = self.try_query(&next).await {
                 let effect = format!("its query fails: {}", error.message);

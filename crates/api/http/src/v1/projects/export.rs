@@ -72,6 +72,7 @@ async fn export(
         {
             // Each deploy sets them, and another cluster has other ids.
             fields.remove("schema_ids");
+            fields.remove(millstream_task::function_spec::MEANING);
         }
         // The node chooses the version of meaning of an alert's query.
         if let Some(fields) = object.spec.as_object_mut() {

@@ -86,6 +86,7 @@ impl Kind for NativeFunctions {
                 start_at: StartAt::Earliest,
                 has_timers: false,
                 current_tables: false,
+                loads_tables: false,
                 batch_bytes_max: BATCH_BYTES_MAX,
             },
             policy: spec.on_error,

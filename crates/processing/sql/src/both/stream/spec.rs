@@ -4,7 +4,7 @@ use crate::{Error, SqlFunction, StateSpec, ViewSpec};
 use millstream_schema::keyword::view_types;
 use millstream_schema::layout::Layout;
 use millstream_sql_dialect::Semantics;
-use millstream_task::object::RepeatPolicy;
+use millstream_task::object::{Keys, Passage, RepeatPolicy};
 use millstream_task::{DeploymentKind, DeploymentSpec, ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,6 +91,15 @@ pub struct StreamSpec {
     /// Columns of a stream's schema that only some records have, each with whether new ones do.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub partial_columns: BTreeMap<String, bool>,
+    /// Columns of a table that a stream without state leaves unchanged, under their names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unchanged_columns: Option<BTreeSet<String>>,
+    /// Set if such a stream has no condition.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_all_rows: bool,
+    /// Set if a stream reads a table as `"table$changes"`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reads_changes: bool,
     /// Time zone and version of meaning when the statement ran.
     #[serde(default)]
     pub semantics: Semantics,
@@ -159,6 +168,28 @@ impl StreamSpec {
                 Some(new[DECIMAL][at].as_i64()? > digits)
             };
             [0, 1].map(is_wider).contains(&Some(true))
+        })
+    }
+
+    /// Returns the effect of a stream on the key of a table that it reads.
+    pub(crate) fn keys(&self) -> Keys {
+        if self.view.is_some() || self.reads_changes {
+            return Keys::Unconcerned;
+        } else if self.state.is_some() {
+            return Keys::Lost("it has a join or other state");
+        } else if !self.partition_by.is_empty() {
+            return Keys::Lost("PARTITION BY gives its records other keys");
+        }
+        // Only a worker can plan an earlier statement, so the names of its columns must do.
+        let named = || match self.read_columns.get(&self.input) {
+            _ if self.query.to_lowercase().contains("unnest") => BTreeSet::new(),
+            Some(read) => read & &self.columns(),
+            None => self.columns(),
+        };
+        Keys::Passed(Passage {
+            columns: Some(self.unchanged_columns.clone().unwrap_or_else(named)),
+            filters: !self.keeps_all_rows,
+            is_outdated: self.unchanged_columns.is_none(),
         })
     }
 

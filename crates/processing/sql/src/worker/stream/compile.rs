@@ -1,6 +1,6 @@
 //! Compiles the query of a stream to a chain of filters and projections over the rows of one topic.
 
-use super::same_key::SameKey;
+use super::same_key::{SameKey, unchanged_columns};
 use super::{input, record_time, wildcard};
 use crate::Error;
 use crate::both::query::Context;
@@ -27,6 +27,7 @@ use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
 use millstream_dataflow::{Unnest, with_marks};
 use millstream_schema::layout::{Layout, TIMESTAMP};
+use millstream_schema::primary_key::primary_key;
 use millstream_schema::{Encoder, keyword};
 use millstream_sql_dialect::{
     CHANGES_SUFFIX, LATEST_SUFFIX, guard_condition, guard_expression, is_encoded, name_columns,
@@ -134,6 +135,12 @@ pub(crate) async fn spec(
             ..header.spec(&program.input, &typed_columns(&program.schema))?
         };
         spec.add_read_columns(&program.input, &program.layout, &program.projection);
+        let key = primary_key(&program.input, context.schemas.as_ref());
+        if !key.is_empty() && context.semantics.meaning >= Meaning::TABLES {
+            let mut steps = program.steps.iter();
+            spec.keeps_all_rows = !steps.any(|step| matches!(step, Step::Filter(_)));
+            spec.unchanged_columns = Some(unchanged_columns(&program));
+        }
         spec
     };
     if spec.inputs().contains(&spec.output) {
@@ -151,11 +158,20 @@ pub(crate) async fn spec(
     let functions = context.functions.bound.lock().values().cloned().collect();
     Ok(StreamSpec {
         history: history_inputs(&plan)?,
+        reads_changes: !header.is_view && reads_changes(&plan),
         sql: sql.trim().trim_end_matches(';').to_owned(),
         functions,
         semantics: context.semantics.clone(),
         ..spec
     })
+}
+
+/// Returns whether a plan reads a `"table$changes"`.
+fn reads_changes(plan: &LogicalPlan) -> bool {
+    let found = plan.exists(|node| {
+        Ok(matches!(node, LogicalPlan::TableScan(scan) if scan.table_name.table().ends_with(CHANGES_SUFFIX)))
+    });
+    found.unwrap_or_default()
 }
 
 /// Returns the topics that a plan reads as `"topic$history"`.

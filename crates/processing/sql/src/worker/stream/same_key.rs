@@ -83,6 +83,13 @@ impl SameKey {
     }
 }
 
+/// Returns the columns that a program copies under their names, into one row for each record.
+pub(super) fn unchanged_columns(program: &Program) -> BTreeSet<String> {
+    let names = program.schema.fields().iter().map(|field| field.name());
+    let copied = names.filter(|name| source(program, name).as_ref() == Some(*name));
+    copied.cloned().collect()
+}
+
 /// Returns the name of the input column that a column of the result copies.
 fn source(program: &Program, name: &str) -> Option<String> {
     let mut index = program.schema.index_of(name).ok()?;
