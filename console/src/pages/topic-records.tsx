@@ -65,7 +65,7 @@ function Histogram({
   const [error, setError] = useState<unknown>()
   useEffect(() => {
     const stop = new AbortController()
-    const table = identifier(topic)
+    const table = identifier(`${topic}$changes`)
     const condition = where ? ` WHERE ${where}` : ''
     const load = async () => {
       const range = (

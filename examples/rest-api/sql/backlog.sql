@@ -1,5 +1,5 @@
 CREATE MATERIALIZED VIEW backlog AS
 SELECT team, count(*) AS tickets
-FROM latest("desk.tickets")
+FROM "desk.tickets"
 WHERE is_open
 GROUP BY team;

@@ -237,7 +237,7 @@ def compare(answers):
 
 
 def count_captured(offsets):
-    counts = [rows("node", f'SELECT count(*) FROM "{topic}" WHERE _offset > {offset}') for topic, offset in offsets.items()]
+    counts = [rows("node", f'SELECT count(*) FROM "{topic}$changes" WHERE _offset > {offset}') for topic, offset in offsets.items()]
     return sum(int(count) for [[count]] in counts)
 
 
@@ -315,10 +315,16 @@ def check():
     # The timer of `quiet` counts as a record.
     readers = rows("node", f"SELECT name FROM ({DEPLOYMENTS}) WHERE records_in > 0 AND name <> 'quiet'")
     assert not readers, f"{readers} have read old records again"
+    keys = "SELECT table_name, column_name FROM information_schema.key_column_usage"
+    tables = [*CAPTURED, "products", "revenue", "paused"]
+    until("the keys of the tables", lambda: sorted({row[0] for row in rows("node", keys)} & {*tables}), sorted(tables))
     run("stream resume paused")
     for one_round in new:
         write(one_round)
         compare(one_round["answers"])
+    for topic in CAPTURED:
+        database, _, table = topic.split(".")
+        until_rows("node", f'SELECT id FROM "{topic}"', rows(database, f"SELECT id FROM {table}"))
     # A source that ignores its position repeats a snapshot or old changes, which the databases still have.
     found = count_captured(expected["offsets"])
     assert found == sum(one["captured"] for one in new), f"the sources have written {found} records"

@@ -9,6 +9,7 @@ mod order;
 mod readers;
 mod rebuild;
 mod repeats;
+mod tables;
 mod text_types;
 mod verify_capture;
 mod verify_sink;

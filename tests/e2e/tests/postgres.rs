@@ -144,6 +144,15 @@ fn jdbc_logs_in_and_reads_metadata_and_cursors() {
 }
 
 #[test]
+fn the_catalog_shows_primary_keys() {
+    let node = Node::start(&[]);
+    script(&node, "primary_keys.py");
+    let described = run_program(client("psql", &node).args(["-X", "-c", r"\d orders"]), "");
+    let index = r#""orders_pkey" PRIMARY KEY, btree ("Shop, name", id)"#;
+    assert!(described.contains(index), "{described}");
+}
+
+#[test]
 fn values_and_catalog_are_those_that_tools_expect() {
     let node = Node::start(&[]);
     script(&node, "values.py");

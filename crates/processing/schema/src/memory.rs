@@ -13,6 +13,8 @@ pub struct MemorySchemas(RwLock<Registry>);
 struct Registry {
     subjects: BTreeMap<String, Vec<Registered>>,
     ids: BTreeMap<String, i32>,
+    /// Options of the topics that a test has described.
+    options: BTreeMap<String, BTreeMap<String, String>>,
     /// Tasks that wait for the next change.
     waiting: Vec<Waker>,
 }
@@ -21,6 +23,12 @@ impl MemorySchemas {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Sets the answer of [`SchemaLookup::topic_options`] for one topic.
+    pub fn set_options(&self, topic: &str, options: BTreeMap<String, String>) {
+        let mut held = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        held.options.insert(topic.to_owned(), options);
     }
 
     /// Registers a schema as the next version of `subject`. The same schema always gets the same
@@ -83,6 +91,11 @@ impl MemorySchemas {
 
 #[async_trait::async_trait]
 impl SchemaLookup for MemorySchemas {
+    fn topic_options(&self, topic: &str) -> Option<BTreeMap<String, String>> {
+        let held = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        held.options.get(topic).cloned()
+    }
+
     async fn changed(&self, topic: &str, known: LatestIds) {
         let changed = std::future::poll_fn(|context| {
             let mut held = self.0.write().unwrap_or_else(PoisonError::into_inner);

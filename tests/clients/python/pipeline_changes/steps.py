@@ -67,6 +67,8 @@ class Statement(Step):
         relation = f'"{self.input.topic}"'
         if self.reads == "table" and not self.input.is_view:
             relation = f"latest({relation})"
+        elif self.kind == "view" and not self.input.is_view:
+            relation = f'"{self.input.topic}$changes"'
         select = self.select(relation, f'latest("{CUSTOMERS}")')
         return f"CREATE {self.head()} AS\n  {select};\n"
 

@@ -8,9 +8,9 @@ root.run("CREATE VIEW ann_listed AS SELECT n FROM listed; CREATE VIEW private AS
 root.run("CREATE STREAM ann_copy AS SELECT n FROM hidden")
 
 ann.gives("SELECT current_user, n FROM open", [("ann", 1)])
-for source in ["listed", "latest(listed)", '"listed$quarantine"', "ann_listed", "open WHERE n IN (SELECT n FROM public.listed)", "pg_class, listed"]:
+for source in ["listed", "latest(listed)", '"listed$quarantine"', '"listed$changes"', "ann_listed", "open WHERE n IN (SELECT n FROM public.listed)", "pg_class, listed"]:
     ann.fails(f"SELECT 1 FROM {source}", "42501", "listed")
-for source in ["hidden", "latest(hidden)", "private", "__millstream_audit"]:
+for source in ["hidden", "latest(hidden)", '"hidden$changes"', "private", "__millstream_audit"]:
     ann.fails(f"SELECT 1 FROM {source}", "42P01")
 for start in ["", "CREATE STREAM ann_new AS "]:
     assert "hidden" not in ann.fails(start + "SELECT n FROM hiden", "42P01", "open")

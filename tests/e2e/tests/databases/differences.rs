@@ -31,7 +31,7 @@ fn mysql_repairs_the_actions_of_foreign_keys() {
     ] {
         if is_killed {
             // Only the rows that differ were written.
-            let untouched = "SELECT count(*) FROM \"shop.shop.items\" WHERE id = 4";
+            let untouched = "SELECT count(*) FROM \"shop.shop.items$changes\" WHERE id = 4";
             assert_eq!(shop.query(untouched), "1");
         }
         shop.source(change);
@@ -135,21 +135,26 @@ fn copy_without_a_key(engine: Engine) {
         let error = String::from_utf8(error).unwrap();
         error.contains("connector accept shop").then_some(())
     });
+    let view = format!("CREATE MATERIALIZED VIEW last AS {edited}");
+    shop.node.ok(&["stream", "create", "--no-wait", &view]);
+    let error = shop.node.fails(&["sql", "-c", "SELECT * FROM last"]);
+    assert!(error.contains("connector accept shop"), "{error}");
     shop.source("INSERT INTO edited VALUES (500, '')");
     ok(&shop.node, "connector accept shop edited");
     shop.wait();
     assert_eq!(shop.query(&edited), "500");
+    assert_eq!(shop.query("SELECT * FROM last"), "500");
 }
 
 /// The database `shop`, and a node whose connector `shop` captures it.
-struct Shop {
+pub(super) struct Shop {
     engine: Engine,
     database: Database,
-    node: Node,
+    pub(super) node: Node,
 }
 
 impl Shop {
-    fn start(engine: Engine, setup: &str, tables: &str) -> Self {
+    pub(super) fn start(engine: Engine, setup: &str, tables: &str) -> Self {
         let database = Database::start(engine);
         database.create_database("shop");
         database.sql("shop", setup);
@@ -167,24 +172,24 @@ impl Shop {
         }
     }
 
-    fn topic(&self, table: &str) -> String {
+    pub(super) fn topic(&self, table: &str) -> String {
         match self.engine {
             Engine::Postgres => format!("\"shop.public.{table}\""),
             Engine::Mysql => format!("\"shop.shop.{table}\""),
         }
     }
 
-    fn source(&self, statements: &str) -> String {
+    pub(super) fn source(&self, statements: &str) -> String {
         self.database.sql("shop", statements)
     }
 
     /// Returns the rows without their heading.
-    fn query(&self, query: &str) -> String {
+    pub(super) fn query(&self, query: &str) -> String {
         let rows = self.node.ok(&["sql", "-o", "csv", "-c", query]);
         Vec::from_iter(rows.lines().skip(1)).join("\n")
     }
 
-    fn wait(&self) {
+    pub(super) fn wait(&self) {
         ok(&self.node, "wait --timeout 180");
     }
 

@@ -52,7 +52,7 @@ fn orders_wait_for_split_transactions_append_times_and_compacted_rows() {
     joins.ok(&format!(
         "{alter} min.compaction.lag.ms=0 --config max.compaction.lag.ms=100 --config segment.ms=100"
     ));
-    let first = r#"SELECT count(*) FROM "shop.public.customers" WHERE _offset < 100"#;
+    let first = r#"SELECT count(*) FROM "shop.public.customers$changes" WHERE _offset < 100"#;
     eventually("the first rows are removed", TIMEOUT, || {
         joins.sql("UPDATE customers SET note = 'a' WHERE id < 20");
         (Shop(joins.node()).rows(first) == ["0"]).then_some(())
@@ -109,7 +109,7 @@ impl Joins {
         Shop(self.node()).sql(&format!(
             r#"CREATE MATERIALIZED VIEW windows WITH (lateness = '1 hour') AS
                SELECT date_bin(INTERVAL '1 minute', o._timestamp) AS minute, o.id, max(c.level) AS level
-               FROM "{prefix}.orders" o JOIN latest("{prefix}.customers") c ON c.id = o.customer
+               FROM "{prefix}.orders$changes" o JOIN "{prefix}.customers" c ON c.id = o.customer
                GROUP BY minute, o.id"#
         ));
         self.assert_complete("joined", "after the snapshot");
@@ -182,7 +182,7 @@ impl Joins {
         let prefix = self.prefix;
         Shop(self.node()).sql(&format!(
             r#"CREATE STREAM {name} AS SELECT o.id, c.level FROM "{prefix}.orders" o
-               JOIN latest("{prefix}.customers") c ON c.id = o.customer"#
+               JOIN "{prefix}.customers" c ON c.id = o.customer"#
         ));
     }
 

@@ -200,7 +200,7 @@ impl Shop {
             "SELECT string_agg(zip, ' ' ORDER BY id) FROM zips",
             "7 8 007",
         );
-        self.sql("CREATE MATERIALIZED VIEW history AS SELECT max(id) AS n FROM TOPIC");
+        self.sql("CREATE MATERIALIZED VIEW history AS SELECT max(id) AS n FROM CHANGES");
         self.until("SELECT n FROM history", "3");
         self.until("SELECT max(id) FROM ids", "3");
         self.until("SELECT n FROM total", "131");
@@ -275,6 +275,7 @@ impl Shop {
     }
 
     fn with_topic(&self, statement: &str) -> String {
+        let statement = statement.replace("CHANGES", &format!("\"{}$changes\"", self.topic));
         statement.replace("TOPIC", &format!("{:?}", self.topic))
     }
 

@@ -26,7 +26,7 @@ fn mysql_snapshots_send_only_changed_rows_on_three_nodes() {
 fn envelopes_are_compared_and_doubtful_rows_raise_a_warning() {
     let mut shop = Shop::start(Engine::Postgres, 1);
     shop.capture("--set format=debezium");
-    shop.sql("CREATE MATERIALIZED VIEW revenue AS SELECT sum(after.amount) AS n FROM TOPIC");
+    shop.sql("CREATE MATERIALIZED VIEW revenue AS SELECT sum(after.amount) AS n FROM CHANGES");
     shop.lose_log(|shop| shop.write("UPDATE orders SET amount = 900 WHERE id = 2", 2));
     shop.assert_revenue("revenue");
     assert!(
@@ -57,7 +57,7 @@ fn envelopes_are_compared_and_doubtful_rows_raise_a_warning() {
 fn mysql_row_that_was_not_logged_is_no_repeat() {
     let shop = Shop::start(Engine::Mysql, 1);
     shop.capture("");
-    shop.sql("CREATE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM TOPIC");
+    shop.sql("CREATE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM CHANGES");
     shop.assert_revenue("revenue");
     shop.write(
         "SET sql_log_bin = 0; INSERT INTO orders (id, amount) VALUES (100, 7)",
@@ -71,7 +71,7 @@ fn mysql_row_that_was_not_logged_is_no_repeat() {
 fn rows_with_other_keys_or_partitions_raise_a_warning() {
     let mut shop = Shop::start(Engine::Postgres, 1);
     shop.capture("");
-    shop.sql("CREATE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM TOPIC");
+    shop.sql("CREATE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM CHANGES");
     shop.assert_revenue("revenue");
     shop.cluster.nodes[0].kill_and_restart();
     shop.assert_revenue("revenue");
@@ -123,7 +123,7 @@ fn changes_during_a_hold_of_the_first_snapshot_are_new_events() {
     shop.cluster.nodes[0].kill_and_restart();
     shop.source("DELETE FROM orders WHERE id = 2");
     eventually("the table is copied", TIMEOUT, || {
-        (shop.sql("SELECT count(amount) FROM TOPIC") != "0").then_some(())
+        (shop.sql("SELECT count(amount) FROM CHANGES") != "0").then_some(())
     });
     shop.ok("wait");
     assert_eq!(Vec::from_iter(requests.try_iter()), [100]);
@@ -177,21 +177,21 @@ fn views_that_are_created_after_a_repeat_agree_with_the_database() {
         shop.ok("wait");
     }
     shop.sql(
-        "CREATE MATERIALIZED VIEW revenue WITH (repeats = 'process') AS SELECT sum(amount) AS n FROM TOPIC;
+        "CREATE MATERIALIZED VIEW revenue WITH (repeats = 'process') AS SELECT sum(amount) AS n FROM CHANGES;
          CREATE MATERIALIZED VIEW diamond AS SELECT max(n) AS n FROM revenue JOIN latest(TOPIC) ON id = n % 2;
          CREATE STREAM fees AS SELECT id, fee FROM TOPIC",
     );
     shop.ok("wait");
     assert_eq!(
         shop.sql("SELECT n FROM diamond"),
-        shop.sql("SELECT sum(amount) FROM TOPIC")
+        shop.sql("SELECT sum(amount) FROM CHANGES")
     );
-    shop.sql("CREATE OR REPLACE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM TOPIC");
+    shop.sql("CREATE OR REPLACE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM CHANGES");
     shop.assert_revenue("revenue");
 
     // This view never commits, so its query stands in for it.
     let view = format!(
-        "CREATE MATERIALIZED VIEW slow WITH (commit_interval_ms = 60000) AS SELECT count(*) AS n FROM {:?}",
+        "CREATE MATERIALIZED VIEW slow WITH (commit_interval_ms = 60000) AS SELECT count(*) AS n FROM \"{}$changes\"",
         shop.topic
     );
     shop.node().ok(&["stream", "create", "--no-wait", &view]);
@@ -234,14 +234,14 @@ fn new_replicas_know_that_repeats_were_compacted() {
     shop.cluster.grow(3, &[]);
     shop.cluster.nodes[0].stop();
     shop.cluster.nodes.swap(0, 1);
-    shop.sql("CREATE MATERIALIZED VIEW moved AS SELECT sum(amount) AS n FROM TOPIC");
+    shop.sql("CREATE MATERIALIZED VIEW moved AS SELECT sum(amount) AS n FROM CHANGES");
     shop.assert_revenue("moved");
 }
 
 fn compact_repeats() -> Shop {
     let mut shop = Shop::start(Engine::Postgres, 1);
     shop.capture("");
-    shop.sql("CREATE MATERIALIZED VIEW paused AS SELECT sum(amount) AS n FROM TOPIC");
+    shop.sql("CREATE MATERIALIZED VIEW paused AS SELECT sum(amount) AS n FROM CHANGES");
     shop.ok(r#"rule create routed --topic TOPIC --pattern {"kind":["order"]} --to-topic routed"#);
     shop.ok("wait");
     shop.ok("stream pause paused");
@@ -250,14 +250,14 @@ fn compact_repeats() -> Shop {
     shop.ok("wait connector/shop");
     shop.ok("topic alter TOPIC --config retention.hold.ms=0 --config min.compaction.lag.ms=0 --config max.compaction.lag.ms=100 --config segment.ms=100 --config min.cleanable.dirty.ratio=0");
     let mut id = 100;
-    let old_rows = "SELECT count(*) FROM TOPIC WHERE id < 100";
+    let old_rows = "SELECT count(*) FROM CHANGES WHERE id < 100";
     eventually("the originals are removed", TIMEOUT, || {
         id += 1;
         shop.insert(id);
         (shop.sql(old_rows) == OLD_ROWS.to_string()).then_some(())
     });
     shop.ok("topic alter TOPIC --config max.compaction.lag.ms=9000000 --config min.compaction.lag.ms=9000000");
-    shop.sql("CREATE MATERIALIZED VIEW fresh AS SELECT sum(amount) AS n FROM TOPIC");
+    shop.sql("CREATE MATERIALIZED VIEW fresh AS SELECT sum(amount) AS n FROM CHANGES");
     shop.ok("stream resume paused");
     shop.ok("rule resume routed");
     shop.assert_revenue("fresh");
@@ -372,9 +372,9 @@ impl Shop {
             "CREATE STREAM events AS SELECT id, amount FROM TOPIC;
              CREATE STREAM priced AS SELECT id, amount, _value ->> 'currency' AS currency FROM TOPIC;
              CREATE MATERIALIZED VIEW euros AS SELECT count(currency) AS n FROM latest(priced);
-             CREATE MATERIALIZED VIEW behind AS SELECT sum(amount) AS n FROM priced;
-             CREATE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM TOPIC;
-             CREATE MATERIALIZED VIEW everything WITH (repeats = 'process') AS SELECT sum(amount) AS n FROM TOPIC",
+             CREATE MATERIALIZED VIEW behind AS SELECT sum(amount) AS n FROM \"priced$changes\";
+             CREATE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM CHANGES;
+             CREATE MATERIALIZED VIEW everything WITH (repeats = 'process') AS SELECT sum(amount) AS n FROM CHANGES",
         );
         let reports = self.database.url("reports");
         for (name, options) in [
@@ -396,15 +396,15 @@ impl Shop {
         let expected = self.source(&sum("versions"));
         assert_eq!(self.sql("SELECT n FROM behind"), expected);
         self.ok("verify view/revenue view/behind view/euros view/everything --load 100");
-        assert_eq!(self.sql(&sum("events")), expected);
+        assert_eq!(self.sql(&sum("\"events$changes\"")), expected);
         assert_eq!(sink("history"), expected);
         assert_eq!(sink("appended"), expected);
         assert_eq!(
-            self.sql("SELECT count(_value) FROM large"),
+            self.sql("SELECT count(_value) FROM \"large$changes\""),
             self.source("SELECT count(*) FROM versions")
         );
         assert_eq!(sink("orders"), self.source(&sum("orders")));
-        let all = self.sql(&sum("TOPIC"));
+        let all = self.sql(&sum("CHANGES"));
         assert_eq!(self.sql("SELECT n FROM everything"), all);
         assert_eq!(sink("everything"), all);
     }
@@ -462,6 +462,7 @@ impl Shop {
     }
 
     fn sql(&self, statements: &str) -> String {
+        let statements = statements.replace("CHANGES", &format!("\"{}$changes\"", self.topic));
         let statements = statements.replace("TOPIC", &format!("\"{}\"", self.topic));
         let rows = self.node().ok(&["sql", "-o", "csv", "-c", &statements]);
         rows.lines().nth(1).unwrap_or_default().to_owned()

@@ -68,7 +68,7 @@ fn commits_store_only_changes_and_a_restart_continues_from_them() {
     node.ok(&[
         "sql",
         "-c",
-        r#"CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM "shop.public.t0""#,
+        r#"CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM "shop.public.t0$changes""#,
     ]);
     let insert = |node: &Node, id: usize| {
         database.sql("shop", &format!("INSERT INTO t0 VALUES ({id})"));

@@ -188,7 +188,8 @@ impl Year {
         // No reader stays before the last marker, and the captured table has one record for each key.
         until_problems(&self.node, "records_held", "");
         if self.jumps == 1 {
-            let repeats = r#"SELECT count(*) - count(DISTINCT _key) FROM "shop.public.accounts""#;
+            let repeats =
+                r#"SELECT count(*) - count(DISTINCT _key) FROM "shop.public.accounts$changes""#;
             until_rows(&self.node, repeats, "0");
         }
     }

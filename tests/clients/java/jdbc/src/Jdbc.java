@@ -56,6 +56,9 @@ public class Jdbc {
         expect(List.of("int8", "text", "timestamptz", "date", "int4", "int8", "timestamptz", "text", "jsonb"),
             column(metadata.getColumns(null, "public", "trips", "%"), "TYPE_NAME"));
         expect(false, metadata.getPrimaryKeys(null, "public", "trips").next());
+        metadata.getConnection().createStatement().execute("CREATE TABLE stops (place int, line text, PRIMARY KEY (line, place))");
+        expect(List.of("line", "place"), column(metadata.getPrimaryKeys(null, "public", "stops"), "COLUMN_NAME"));
+        expect(List.of("place", "line"), column(metadata.getBestRowIdentifier(null, "public", "stops", 0, false), "COLUMN_NAME"));
         expect(false, metadata.getImportedKeys(null, "public", "trips").next());
         expect(false, metadata.getIndexInfo(null, "public", "trips", false, false).next());
         expect(true, column(metadata.getTypeInfo(), "TYPE_NAME").contains("numeric"));

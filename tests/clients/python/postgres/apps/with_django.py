@@ -45,5 +45,5 @@ assert Order.objects.get(id=4).details == {"tags": ["new"]}
 assert new.delete()[0] == 1
 
 call_command("inspectdb", "--include-views", stdout=(source := io.StringIO()))
-for line in ["details = models.JSONField(", "qty = models.IntegerField(", "class Totals(", "class Large("]:
+for line in ["details = models.JSONField(", "city = models.TextField(primary_key=True", "qty = models.IntegerField(", "class Totals(", "class Large("]:
     assert line in source.getvalue(), source.getvalue()

@@ -121,3 +121,37 @@ async fn sql_without_a_version_has_the_first() {
     let plain: PlainViewSpec = serde_json::from_value(json!({"query": "SELECT 1"})).unwrap();
     assert_eq!(plain.meaning, Meaning(1));
 }
+
+/// The upgrade declares the key of a captured table while its views run.
+#[tokio::test]
+async fn a_declaration_changes_no_stored_plan() {
+    const TOTAL: &str = "CREATE MATERIALIZED VIEW total AS SELECT sum(n) AS n FROM t";
+    let mut specs = Vec::new();
+    for meaning in [Meaning::FIRST, Meaning::TABLES] {
+        for is_declared in [false, true] {
+            let mut catalog = Catalog::new(meaning);
+            let table = "CREATE TABLE t (id bigint, n bigint)";
+            catalog.declare(table).await.unwrap();
+            let declare = |is_table: bool| {
+                let key = is_table.then(|| ("primary.key".to_owned(), "id".to_owned()));
+                let schemas = &catalog.harness.schemas;
+                schemas.set_options("t", key.into_iter().collect());
+            };
+            declare(is_declared);
+            let stored = catalog.deploy(TOTAL).await.unwrap();
+            let mut plans = Vec::new();
+            for is_table in [is_declared, !is_declared] {
+                declare(is_table);
+                let plan = catalog.start(&stored).await.unwrap().unwrap();
+                plans.push((plan.inputs[0].is_table, plan.layout.unwrap().text));
+            }
+            let case = format!("{meaning:?}, declared: {is_declared}");
+            assert_eq!(plans[0], plans[1], "{case}");
+            assert_eq!(plans[0].0, is_declared && !meaning.is_first(), "{case}");
+            specs.push(StreamSpec::from_value(&stored.spec).unwrap());
+        }
+    }
+    // A project asks for consent only where the rows would change.
+    assert_eq!(specs[3].new_tables(&specs[1]), ["t"]);
+    assert!(specs[2].new_tables(&specs[0]).is_empty());
+}
