@@ -65,6 +65,7 @@ mod sinks;
 mod spill;
 mod sqs_api;
 mod sqs_workers;
+mod step_tables;
 mod suites;
 mod table_writers;
 mod taps;

@@ -10,6 +10,7 @@ mod preview;
 mod readers;
 mod retention;
 mod shards;
+mod step_tables;
 mod traps;
 
 use crate::bad_input::harness::assert_contains;

@@ -36,7 +36,7 @@ except psycopg.IntegrityError as error:
     assert "name" in str(error), error
 db.gives("SELECT * FROM people", [(1, "Ada", [], None)])
 
-db.run("CREATE STREAM millstream.public.changes AS SELECT id, n FROM stock")
+db.run("CREATE STREAM millstream.public.changes AS SELECT n FROM stock")
 db.fails("DROP TABLE stock CASCADE", "22000", "changes")
 db.run("DROP STREAM public.changes")
 db.fails("DELETE FROM changes", "0A000", "no primary key")

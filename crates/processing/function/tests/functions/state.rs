@@ -58,6 +58,20 @@ impl Function {
         topics.append(partition, &records).await.unwrap();
     }
 
+    /// Deploys, passes a first record while the tables are empty, and pauses.
+    async fn start_and_pause(&self, changes: Value) {
+        self.deploy(changes).await;
+        self.send("in", &[(1, "k", r#"{"user":"ada"}"#)]).await;
+        self.expect("found", json!([null])).await;
+        let host = &self.node.host;
+        host.pause(&key("f")).await.unwrap();
+        until("the function is paused", || {
+            let status = host.deployment_status(&key("f"));
+            status.is_some_and(|status| status.state == State::Paused)
+        })
+        .await;
+    }
+
     /// Expects these values of one field in the outputs.
     async fn expect(&self, field: &str, expected: Value) {
         let count = expected.as_array().unwrap().len();
@@ -236,11 +250,12 @@ async fn the_error_policy_applies_to_timers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_record_sees_a_table_as_of_its_timestamp() {
+async fn a_later_record_sees_a_table_as_of_its_timestamp() {
     let mut function = Function::new("lookup").await;
     function.spec["state"] = Value::Null;
     function.node.topic("users", 1).await;
     let ada = |time| (time, "", r#"{"user":"ada"}"#);
+    function.start_and_pause(json!({"tables": ["users"]})).await;
     function
         .send(
             "users",
@@ -248,18 +263,22 @@ async fn a_record_sees_a_table_as_of_its_timestamp() {
         )
         .await;
     function.send("in", &[5, 10, 25, 35].map(ada)).await;
-    function.deploy(json!({"tables": ["users"]})).await;
-    function.expect("found", json!([null, 1, null, 2])).await;
+    function.node.host.resume(&key("f")).await.unwrap();
+    function
+        .expect("found", json!([null, null, 1, null, 2]))
+        .await;
     function.deploy(json!({"tables": ["users"]})).await;
     function.send("in", &[ada(40)]).await;
-    function.expect("found", json!([null, 1, null, 2, 2])).await;
+    function
+        .expect("found", json!([null, null, 1, null, 2, 2]))
+        .await;
     // A topic that is created again is another table.
     function.node.topics.delete_topic("users");
     function.node.topic("users", 1).await;
     function.deploy(json!({"tables": ["users"]})).await;
     function.send("in", &[ada(50)]).await;
     function
-        .expect("found", json!([null, 1, null, 2, 2, null]))
+        .expect("found", json!([null, null, 1, null, 2, 2, null]))
         .await;
 }
 
@@ -269,18 +288,19 @@ async fn old_records_miss_new_rows_unless_the_tables_are_current() {
         let function = Function::new("lookup").await;
         let node = &function.node;
         node.topic("users", 1).await;
+        let spec = json!({"tables": ["users"], "current_tables": current_tables});
+        function.start_and_pause(spec).await;
         let rows = [(10, "ada", "1"), (20, "ada", "2")];
         function.send("users", &rows).await;
         let records = [(5, "k", r#"{"user":"ada"}"#), (6, "k", r#"{"user":"bob"}"#)];
         function.send("in", &records).await;
-        let spec = json!({"tables": ["users"], "current_tables": current_tables});
-        function.deploy(spec).await;
-        function.expect("found", json!([found, null])).await;
+        node.host.resume(&key("f")).await.unwrap();
+        function.expect("found", json!([null, found, null])).await;
         let status = node.host.deployment_status(&key("f")).unwrap();
         assert_eq!(status.counts.lookups_missed, misses);
         let labels = ["f", "users", "missed"];
         let metric = node.metrics.counter(&catalogue::FUNCTION_LOOKUPS, &labels);
-        assert_eq!(metric.value(), misses);
+        assert_eq!(metric.value(), misses + 1);
         let mut notices = status.tasks.iter().flat_map(|task| &task.notices);
         let is_advised = notices.any(|notice| notice.message.contains("--current-tables"));
         assert_eq!(is_advised, !current_tables);

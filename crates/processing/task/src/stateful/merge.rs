@@ -34,7 +34,7 @@ pub(super) enum Join {
     Current,
     /// A stream or function sees the changes up to the record's timestamp, and all rows of a new table.
     Ordered,
-    /// A function from before tables sees only the changes up to the record's timestamp.
+    /// A function that follows the versions of its tables sees only the changes up to the record's timestamp.
     Versioned,
 }
 

@@ -201,12 +201,15 @@ impl Runner {
             } => {
                 // The old versions in a compacted table can be gone, or be the wrong rows of a view.
                 let mut inputs = plan.inputs.iter().zip(&opening.topics);
-                let lacks_versions = self.context.replay.iter().any(|it| it.cut > 0)
-                    && inputs.any(|(input, topic)| input.is_table && topic.is_compacted());
+                let is_compacted =
+                    inputs.any(|(input, topic)| input.is_table && topic.is_compacted());
+                let lacks_versions =
+                    is_compacted && self.context.replay.iter().any(|it| it.cut > 0);
                 let function = Function {
                     has_timers,
                     current_tables: current_tables || lacks_versions,
-                    loads_tables,
+                    // With event time, a topic that has all versions is joined as by `ASOF JOIN`.
+                    loads_tables: loads_tables && (is_compacted || !plan.has_event_time()),
                     batch_bytes_max,
                     timers: None,
                 };

@@ -1,0 +1,390 @@
+//! Streams and functions that keep the key of the table that they read.
+
+use crate::bad_input::harness::{assert_contains, file};
+use crate::views::shop::Shop;
+use millstream_connector_database::testing::{Database, Engine};
+use millstream_e2e::{Cluster, Node, eventually};
+use millstream_testing::{Rng, seed};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const PEOPLE: &str =
+    "CREATE TABLE people (id bigint PRIMARY KEY, tenant text, n bigint) WITH (partitions = 4)";
+/// It fails on a delete, as a script does whose author has not thought of one.
+const FILTER: &str = "export function process(record, out) {
+    const row = record.json();
+    if (row.n === 0) throw new Error('no number');
+    if (row.tenant === 'a') out.json({ ...row, n: -row.n });
+}";
+const KEEP: &str = "export function process(record, out) { out.keep() }";
+/// Rows with these and higher ids never belong to the tenant `a`.
+const SECRET_IDS: u64 = 30;
+
+/// The result of a step for a row's tenant and number.
+type Rule = fn(&str, i64) -> Option<i64>;
+const OUTPUTS: [(&str, Rule); 5] = [
+    ("filtered", |tenant, n| (tenant == "a").then_some(n)),
+    ("chained", |tenant, n| (tenant == "a" && n > 2).then_some(n)),
+    ("divided", |_, n| 60_i64.checked_div(n)),
+    ("eager", |tenant, n| (tenant == "a").then_some(n)),
+    ("negated", |tenant, n| {
+        (tenant == "a" && n != 0).then_some(-n)
+    }),
+];
+
+fn ok(node: &Node, line: &str) -> String {
+    printed(node, &Vec::from_iter(line.split(' ')))
+}
+
+/// Runs a command that must succeed, and returns its output with its warnings.
+fn printed(node: &Node, args: &[&str]) -> String {
+    let output = node.run(args);
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.success(), "{args:?}: {text}");
+    text
+}
+
+fn deploy(node: &Node, name: &str, script: &str, options: &str) -> String {
+    let script = file(node, &format!("{name}.js"), script);
+    ok(node, &format!("function deploy {name} {script} {options}"))
+}
+
+fn is_table(node: &Node, topic: &str) -> bool {
+    let described = node.ok(&["topic", "describe", topic, "-o", "json"]);
+    let described: serde_json::Value = serde_json::from_str(&described).unwrap();
+    let options = &described["configs"];
+    options["primary.key"].is_string() && options["cleanup.policy"] == "compact"
+}
+
+/// The rows that `people` must have.
+struct People {
+    rng: Rng,
+    rows: BTreeMap<u64, (&'static str, i64)>,
+}
+
+impl People {
+    fn create(node: &Node) -> Self {
+        Shop(node).sql(&format!(
+            "{PEOPLE};
+             CREATE STREAM filtered WITH (partitions = 3, shards = 2) AS SELECT id, n FROM people WHERE tenant = 'a';
+             CREATE STREAM chained AS SELECT * FROM filtered WHERE n > 2;
+             CREATE STREAM divided WITH (on_error = 'dead-letter') AS SELECT id, 60 / n AS n FROM people;
+             CREATE STREAM eager WITH (processing_guarantee = 'at-least-once') AS SELECT id, n FROM people WHERE tenant = 'a'"
+        ));
+        let options = "-i people -t negated --same-schema --on-error skip --commit-interval-ms 500";
+        deploy(node, "negated", FILTER, options);
+        Self {
+            rng: Rng(seed(1)),
+            rows: BTreeMap::new(),
+        }
+    }
+
+    /// Returns statements that can be repeated.
+    fn changes(&mut self) -> String {
+        let mut statements = Vec::new();
+        for _ in 0..25 {
+            let id = self.rng.below(SECRET_IDS + 10);
+            if self.rng.below(4) == 0 {
+                self.rows.remove(&id);
+                statements.push(format!("DELETE FROM people WHERE id = {id}"));
+                continue;
+            }
+            let is_own = id < SECRET_IDS && self.rng.below(3) > 0;
+            let tenant = if is_own { "a" } else { "b" };
+            let n = self.rng.below(6).cast_signed();
+            self.rows.insert(id, (tenant, n));
+            statements.push(format!(
+                "INSERT INTO people VALUES ({id}, '{tenant}', {n}) ON CONFLICT (id) DO UPDATE SET tenant = '{tenant}', n = {n}"
+            ));
+        }
+        statements.join("; ")
+    }
+
+    fn change(&mut self, node: &Node) {
+        let changes = self.changes();
+        eventually("the changes are committed", TIMEOUT, || {
+            node.run_if_alive(&["sql", "-c", &changes])
+        });
+    }
+
+    fn check(&self, node: &Node) {
+        eventually("all steps have caught up", TIMEOUT, || {
+            node.run_if_alive(&["wait"])
+        });
+        let shop = Shop(node);
+        for (output, rule) in OUTPUTS {
+            let rows = self.rows.iter();
+            let rows =
+                rows.filter_map(|(id, (tenant, n))| Some(format!("{id},{}", rule(tenant, *n)?)));
+            let mut expected = Vec::from_iter(rows);
+            expected.sort();
+            let found = shop.rows(&format!("SELECT id, n FROM {output}"));
+            assert_eq!(found, expected, "{output}");
+        }
+        for output in ["filtered", "chained", "eager", "negated"] {
+            // Each delete follows a row with its key.
+            let needless = format!(
+                "SELECT _key FROM (SELECT _key, _op, lag(_op) OVER (PARTITION BY _key ORDER BY _offset) AS earlier
+                 FROM \"{output}$changes\") c WHERE _op = 'd' AND coalesce(earlier, 'd') = 'd'"
+            );
+            assert_eq!(shop.rows(&needless), [""; 0], "{output}");
+        }
+    }
+}
+
+#[test]
+fn outputs_follow_random_changes_through_kills() {
+    let mut node = Node::start(&[]);
+    let mut people = People::create(&node);
+    for _ in 0..3 {
+        people.change(&node);
+        people.change(&node);
+        node.kill_and_restart();
+    }
+    people.change(&node);
+    people.check(&node);
+}
+
+#[test]
+fn outputs_follow_random_changes_through_a_failover() {
+    let mut cluster = Cluster::start(3, &[]);
+    let mut people = People::create(&cluster.nodes[0]);
+    people.change(&cluster.nodes[0]);
+    let victim = cluster.busiest();
+    let survivor = (victim + 1) % 3;
+    people.change(&cluster.nodes[survivor]);
+    cluster.nodes[victim].kill();
+    cluster.until_fenced(victim);
+    people.change(&cluster.nodes[survivor]);
+    people.check(&cluster.nodes[survivor]);
+}
+
+/// The step remembers fewer keys than these.
+#[test]
+fn a_filter_finds_the_keys_that_have_left_its_memory() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql(&format!(
+        "{PEOPLE}; CREATE STREAM own AS SELECT id FROM people WHERE tenant = 'a'"
+    ));
+    for first in [0, 35_000, 70_000] {
+        shop.sql(&format!(
+            "INSERT INTO people SELECT i, CASE WHEN i % 10 = 0 THEN 'b' ELSE 'a' END, 0 FROM generate_series({first}, {first} + 34999) AS t(i)"
+        ));
+        ok(&node, "wait");
+    }
+    shop.sql("UPDATE people SET tenant = 'c' WHERE id % 1000 < 10");
+    ok(&node, "wait");
+    let deletes = "SELECT count(*) FROM \"own$changes\" WHERE _op = 'd'";
+    assert_eq!(shop.rows(deletes), ["945"]);
+    assert_eq!(shop.rows("SELECT count(*) FROM own"), ["93555"]);
+}
+
+#[test]
+fn a_masked_copy_of_a_captured_table_has_one_row_for_each_person() {
+    let database = Database::start(Engine::Postgres);
+    database.create_database("shop");
+    database.create_database("reports");
+    database.sql(
+        "shop",
+        "CREATE TABLE people (id int, since date, name text, email text, PRIMARY KEY (id, since));
+         INSERT INTO people VALUES (1, '2026-01-01', 'ada', 'a@x'), (2, '2026-01-02', 'bob', 'b@x'), (3, '2026-01-03', 'eve', 'e@x')",
+    );
+    let node = Node::start(&[]);
+    // The function is older than its table.
+    let mask =
+        "export function process(record, out) { out.json({ ...record.json(), email: '***' }) }";
+    let options = "-i shop.public.people -t by_function --same-schema --no-wait";
+    deploy(&node, "mask", mask, options);
+    let [source, target] = ["shop", "reports"].map(|name| database.url(name));
+    let create = "connector create shop --type postgres-cdc --set tables=people";
+    ok(&node, &format!("{create} --set url={source}"));
+    Shop(&node).sql(
+        "CREATE STREAM by_stream AS SELECT id, since, name, '***' AS email FROM \"shop.public.people\"",
+    );
+    let create = "connector create copy --type postgres --topic by_* --set table={topic} --no-wait";
+    ok(&node, &format!("{create} --set url={target}"));
+    database.sql(
+        "shop",
+        "UPDATE people SET name = 'Ada' WHERE id = 1; DELETE FROM people WHERE id = 3",
+    );
+    let query = |table: &str, email: &str| {
+        format!("SELECT id, since, name, {email} FROM {table} ORDER BY id")
+    };
+    let expected = database.sql("shop", &query("people", "'***'"));
+    for table in ["by_function", "by_stream"] {
+        eventually(&format!("{table} is {expected}"), TIMEOUT, || {
+            let found = database.try_sql("reports", &query(table, "email")).ok()?;
+            (found == expected).then_some(())
+        });
+        let count = format!("SELECT count(*) FROM {table}");
+        assert_eq!(Shop(&node).rows(&count), ["2"]);
+    }
+}
+
+#[test]
+fn any_other_step_writes_events_and_says_so() {
+    let node = Node::start(&[]);
+    Shop(&node).sql(&format!(
+        "{PEOPLE}; CREATE TABLE others (id bigint PRIMARY KEY)"
+    ));
+    for (index, (query, reason)) in [
+        ("n FROM people", "key column \"id\""),
+        ("id + 1 AS id FROM people", "key column \"id\""),
+        ("n AS id, id AS n FROM people", "key column \"id\""),
+        ("id, unnest(ARRAY[n, n]) AS n FROM people", "key column"),
+        ("id FROM people PARTITION BY id", "PARTITION BY"),
+        ("p.id FROM people p JOIN others o ON o.id = p.n", "join"),
+        ("id, _op AS op FROM \"people$changes\"", ""),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let statement = format!("CREATE STREAM s{index} AS SELECT {query}");
+        let answer = printed(&node, &["sql", "-c", &statement]);
+        assert_eq!(
+            answer.contains("writes an event"),
+            !reason.is_empty(),
+            "{query}: {answer}"
+        );
+        assert_contains(&answer, &[reason]);
+        assert!(!is_table(&node, &format!("s{index}")), "{query}");
+    }
+    for (index, (options, reason)) in [
+        ("-i people", "--same-schema"),
+        ("-i people --same-schema --state", "state"),
+        ("-i people --same-schema -t second", "several"),
+        ("-i people$changes --same-schema", ""),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let name = format!("f{index}");
+        let answer = deploy(&node, &name, KEEP, &format!("-t {name} {options}"));
+        assert_eq!(
+            answer.contains("writes an event"),
+            !reason.is_empty(),
+            "{options}: {answer}"
+        );
+        assert_contains(&answer, &[reason]);
+        ok(&node, &format!("wait function/{name}"));
+        assert!(!is_table(&node, &name), "{options}");
+    }
+}
+
+#[test]
+fn nothing_else_may_spoil_the_table_of_a_step() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql(&format!(
+        "{PEOPLE}; INSERT INTO people VALUES (1, 'a', 1);
+         CREATE STREAM own AS SELECT id, n FROM people WHERE tenant = 'a'"
+    ));
+    let second =
+        "CREATE STREAM s WITH (topic = 'own') AS SELECT id, n FROM people WHERE tenant = 'b'";
+    shop.refuses(second, "second writer");
+    shop.refuses(
+        "CREATE OR REPLACE STREAM own AS SELECT n FROM people",
+        "no longer keep its key",
+    );
+    let script = file(&node, "keep.js", KEEP);
+    for line in [
+        format!("function deploy f {script} -i people -t own"),
+        format!("function deploy f {script} -i people -t o*"),
+        r#"rule create r --topic people --pattern {"n":[1]} --to-topic own"#.to_owned(),
+    ] {
+        assert_contains(
+            &node.fails(&Vec::from_iter(line.split(' '))),
+            &["second writer"],
+        );
+    }
+    for (name, result) in [
+        ("moved", "{ key: '{\"id\":2}', json: { id: 2 } }"),
+        ("hashed", "{ key: record.key, json: { id: 2 } }"),
+    ] {
+        let script = format!("export function process(record, out) {{ out.row({result}) }}");
+        let options = format!("-i people -t {name} --same-schema --no-wait");
+        deploy(&node, name, &script, &options);
+        let failure = node.fails(&["wait", &format!("function/{name}")]);
+        assert_contains(&failure, &["key", "{\"id\":2}"]);
+        assert_eq!(shop.rows(&format!("SELECT id FROM {name}")), [""; 0]);
+    }
+}
+
+#[test]
+fn reprocess_turns_earlier_events_into_a_table() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    let stream = |input: &str, tenant: &str| {
+        shop.sql(&format!(
+            "CREATE OR REPLACE STREAM own AS SELECT id, n FROM \"{input}\" WHERE tenant = '{tenant}'"
+        ));
+        ok(&node, "wait");
+    };
+    shop.sql(&format!(
+        "{PEOPLE}; INSERT INTO people VALUES (1, 'a', 1), (2, 'a', 1); UPDATE people SET n = 2;
+         UPDATE people SET tenant = 'b' WHERE id = 2"
+    ));
+    stream("people$changes", "a");
+    let problems = "SELECT subject FROM system.problems WHERE message LIKE '%`millstream reprocess stream/own`%'";
+    assert_eq!(shop.rows(problems), [""; 0]);
+    stream("people", "a");
+    assert!(!is_table(&node, "own"));
+    shop.expect(problems, &["stream own"]);
+    let reprocess = "reprocess stream/own --yes --accept-loss topic/own";
+    ok(&node, reprocess);
+    assert!(is_table(&node, "own"));
+    assert_eq!(shop.rows("SELECT id, n FROM own"), ["1,2"]);
+    shop.expect(problems, &[""; 0]);
+
+    stream("people", "b");
+    ok(&node, reprocess);
+    assert_eq!(shop.rows("SELECT id, n FROM own"), ["2,2"]);
+    shop.sql("DELETE FROM people");
+    shop.expect(
+        "SELECT _key FROM \"own$changes\" WHERE _op = 'd'",
+        &["\"{\"\"id\"\":2}\""],
+    );
+}
+
+#[test]
+fn a_view_in_avro_keeps_its_key_too() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql(&format!(
+        "{PEOPLE}; INSERT INTO people VALUES (1, 'a', 5), (2, 'b', 5), (3, 'c', 5);
+         CREATE MATERIALIZED VIEW sums WITH (format = 'avro') AS SELECT tenant, max(n) AS n FROM people GROUP BY 1;
+         CREATE STREAM by_stream AS SELECT tenant, n FROM sums WHERE n > 1"
+    ));
+    let script = "export function process(record, out) { if (record.json().n > 1) out.keep() }";
+    deploy(&node, "f", script, "-i sums -t by_function --same-schema");
+    shop.sql("UPDATE people SET n = id WHERE id < 3; DELETE FROM people WHERE id = 3");
+    ok(&node, "wait");
+    for output in ["by_stream", "by_function"] {
+        assert_eq!(
+            shop.rows(&format!("SELECT tenant, n FROM {output}")),
+            ["b,2"]
+        );
+        let lookup = format!("SELECT n FROM {output} WHERE tenant = 'b'");
+        assert_eq!(shop.rows(&lookup), ["2"]);
+    }
+}
+
+#[test]
+fn a_new_function_finds_a_table_that_was_loaded_after_its_input() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql("CREATE TABLE orders (buyer bigint); INSERT INTO orders VALUES (1), (2)");
+    shop.sql(&format!(
+        "{PEOPLE}; INSERT INTO people VALUES (1, 'a', 1), (2, 'b', 1)"
+    ));
+    shop.sql("UPDATE people SET tenant = 'c' WHERE id = 2");
+    let script = "import { table } from 'millstream';
+        export function process(record, out) { out.value(table('people').get(record.json().buyer)?.tenant ?? 'none') }";
+    for (name, options) in [("plain", ""), ("timed", " --event-time --key-by buyer")] {
+        let options = format!("-i orders --table people -t {name}{options}");
+        deploy(&node, name, script, &options);
+        shop.expect(&format!("SELECT _value::text FROM {name}"), &["a", "c"]);
+    }
+}
