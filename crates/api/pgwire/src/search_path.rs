@@ -8,7 +8,7 @@ mod names;
 
 use crate::catalog::{PUBLIC, is_built_in};
 use crate::error::Error;
-use millstream_sql::quoted;
+use millstream_sql::{PendingTables, quoted};
 use millstream_sql_dialect::topic_name;
 use millstream_statements::Connection;
 
@@ -26,6 +26,7 @@ pub(crate) enum Object {
 pub(crate) struct SearchPath<'a> {
     pub(crate) schemas: Vec<String>,
     pub(crate) connection: &'a Connection,
+    pub(crate) pending: PendingTables,
 }
 
 impl SearchPath<'_> {
@@ -54,7 +55,7 @@ impl SearchPath<'_> {
         let base = name.split('$').next().unwrap_or(name);
         let topic = |schema: &str| topic_name(&[schema.to_owned(), base.to_owned()]);
         let has_object = |schema: &&str| match (topic(schema), object) {
-            (Some(topic), Object::Table) => self.connection.has_table(&topic),
+            (Some(topic), Object::Table) => self.connection.has_table(&topic, &self.pending),
             (Some(topic), Object::Stream) => self.connection.has_stream(&topic),
             (None, Object::Table) => is_built_in(schema, name),
             (None, Object::Stream) | (_, Object::New) => false,

@@ -335,6 +335,7 @@ impl<'a> Session<'a> {
             sql,
             time_zone: self.settings.time_zone().map(str::to_owned),
             parameters,
+            pending: self.changes.pending_tables(),
             frontend: Some(frontend.clone()),
             ..Request::default()
         };
@@ -355,6 +356,7 @@ impl<'a> Session<'a> {
         SearchPath {
             schemas,
             connection,
+            pending: self.changes.pending_tables(),
         }
         .qualify(sql)
     }

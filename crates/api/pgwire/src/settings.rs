@@ -4,6 +4,7 @@ use crate::error::{Error, code};
 use crate::login::Client;
 use crate::search_path;
 use arrow::array::timezone::Tz;
+use millstream_statements::Isolation;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -15,6 +16,17 @@ const UTC_SPELLINGS: [&str; 4] = ["utc", "etc/utc", "gmt", "z"];
 /// Stands for the schema with the name of the user in a search path.
 const USER_SCHEMA: &str = "$user";
 const VALUE_BYTES_MAX: usize = 256;
+/// Settings that end with their transaction, each with the setting that has its default.
+const MODES: [(&str, &str); 2] = [
+    ("transaction_isolation", "default_transaction_isolation"),
+    ("transaction_read_only", "default_transaction_read_only"),
+];
+pub(crate) const ISOLATION_LEVELS: [(&str, Isolation); 4] = [
+    ("read uncommitted", Isolation::ReadCommitted),
+    ("read committed", Isolation::ReadCommitted),
+    ("repeatable read", Isolation::RepeatableRead),
+    ("serializable", Isolation::Serializable),
+];
 
 #[derive(Clone, Copy)]
 enum Rule {
@@ -41,11 +53,7 @@ const DEFINITIONS: &[(&str, &str, Rule)] = &[
     ("client_min_messages", "notice", Any),
     ("DateStyle", "ISO, MDY", Fixed(&["iso"])),
     ("default_table_access_method", "heap", Fixed(&[])),
-    (
-        "default_transaction_isolation",
-        "read committed",
-        Fixed(&["read uncommitted"]),
-    ),
+    ("default_transaction_isolation", "read committed", Any),
     ("default_transaction_read_only", "off", Any),
     ("extra_float_digits", "1", Any),
     ("idle_in_transaction_session_timeout", "0", Any),
@@ -69,7 +77,7 @@ const DEFINITIONS: &[(&str, &str, Rule)] = &[
     ("standard_conforming_strings", "on", Fixed(&["true"])),
     ("statement_timeout", "0", Any),
     ("TimeZone", "UTC", Any),
-    ("transaction_isolation", "read committed", Fixed(&[])),
+    ("transaction_isolation", "read committed", Any),
     ("transaction_read_only", "off", Any),
     ("transform_null_equals", "off", Fixed(&["false"])),
 ];
@@ -153,12 +161,8 @@ impl Settings {
         };
         let text = client.parameters.get("options").map_or("", String::as_str);
         for (name, value) in options(text)?.into_iter().chain(client.parameters.clone()) {
-            match definition(&name) {
-                Ok(("transaction_read_only", ..)) => {
-                    settings.set("default_transaction_read_only", Some(&value), false)?;
-                }
-                Ok((name, ..)) => settings.set(name, Some(&value), false)?,
-                Err(_) => {}
+            if let Ok((name, ..)) = definition(&name) {
+                settings.set(default_of(name).unwrap_or(name), Some(&value), false)?;
             }
         }
         settings.initial = std::mem::take(&mut settings.session);
@@ -172,9 +176,7 @@ impl Settings {
             .into_iter()
             .find_map(|values| values.get(name))
         {
-            None if name == "transaction_read_only" => {
-                Ok((name, self.get("default_transaction_read_only")?.1))
-            }
+            None if let Some(default) = default_of(name) => Ok((name, self.get(default)?.1)),
             value => Ok((name, value.map_or(default, String::as_str))),
         }
     }
@@ -219,7 +221,7 @@ impl Settings {
             )
         })?;
         self.local.remove(name);
-        let values = if is_local || name == "transaction_read_only" {
+        let values = if is_local || default_of(name).is_some() {
             &mut self.local
         } else {
             &mut self.session
@@ -284,6 +286,12 @@ impl Settings {
         matches!(self.get("transaction_read_only"), Ok((_, "on")))
     }
 
+    pub(crate) fn isolation(&self) -> Isolation {
+        let level = self.get("transaction_isolation").ok();
+        let level = level.and_then(|(_, name)| isolation_level(name));
+        level.map_or(Isolation::ReadCommitted, |(_, isolation)| isolation)
+    }
+
     pub(crate) fn statement_timeout(&self) -> Option<Duration> {
         duration(self.get("statement_timeout").ok()?.1).filter(|timeout| !timeout.is_zero())
     }
@@ -334,6 +342,16 @@ fn zone_name(value: &str) -> Option<String> {
     (!name.starts_with(['+', '-']) && name.parse::<Tz>().is_ok()).then_some(name)
 }
 
+fn default_of(mode: &str) -> Option<&'static str> {
+    let found = MODES.into_iter().find(|(name, _)| *name == mode);
+    found.map(|(_, default)| default)
+}
+
+fn isolation_level(name: &str) -> Option<(&'static str, Isolation)> {
+    let mut levels = ISOLATION_LEVELS.into_iter();
+    levels.find(|(known, _)| known.eq_ignore_ascii_case(name))
+}
+
 fn definition(name: &str) -> Result<(&'static str, &'static str, Rule), Error> {
     DEFINITIONS
         .iter()
@@ -366,6 +384,9 @@ fn check_value(name: &str, value: &str) -> Result<String, &'static str> {
         "statement_timeout" => duration(value)
             .map(|_| value)
             .ok_or("a duration such as 500ms, 30s or 5min"),
+        "transaction_isolation" | "default_transaction_isolation" => isolation_level(value)
+            .map(|(name, _)| name)
+            .ok_or("'read committed', 'repeatable read' or 'serializable'"),
         "transaction_read_only" | "default_transaction_read_only" => boolean(value)
             .map(|is_on| if is_on { "on" } else { "off" })
             .ok_or("on or off"),

@@ -8,8 +8,8 @@ use millstream_metadata::{AUTOMATIC, Batch, Command, DeploymentRecord, Request, 
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
 use millstream_schema::{key_subject, value_subject};
-use millstream_task::{Deployment, Error};
-use millstream_types::TopicId;
+use millstream_task::{Deployment, Error, TopicView};
+use millstream_types::{Beginning, TopicId};
 use std::collections::BTreeMap;
 
 pub(crate) struct CatalogChange {
@@ -36,21 +36,24 @@ impl CatalogChange {
         partitions: i32,
         configs: &BTreeMap<String, String>,
     ) -> TopicId {
-        let bytes = runtime.random.next_u128().to_be_bytes();
-        let id = TopicId(uuid::Builder::from_random_bytes(bytes).into_uuid());
-        let configs = millstream_metadata::tables::storable(&self.quorum.image(), configs);
+        let topic = new_topic(runtime, name, partitions, configs);
+        self.create_topic_with_id(runtime, &topic);
+        topic.id
+    }
+
+    pub(crate) fn create_topic_with_id(&mut self, runtime: &Runtime, topic: &TopicView) {
+        let configs = millstream_metadata::tables::storable(&self.quorum.image(), &topic.configs);
         self.push(Create {
-            name: name.to_owned(),
-            id,
+            name: topic.name.clone(),
+            id: topic.id,
             layout: Layout::Counts {
-                partitions,
+                partitions: topic.partitions,
                 replication_factor: AUTOMATIC,
                 draw: runtime.random.next_u64(),
             },
             configs,
             validate_only: false,
         });
-        id
     }
 
     pub(crate) fn delete_topic(&mut self, id: TopicId) {
@@ -121,5 +124,22 @@ impl CatalogChange {
         answer
             .map(drop)
             .map_err(|error| Error::new(error.kind(), error.to_string()))
+    }
+}
+
+/// Chooses the id of a topic that does not exist yet.
+pub(crate) fn new_topic(
+    runtime: &Runtime,
+    name: &str,
+    partitions: i32,
+    configs: &BTreeMap<String, String>,
+) -> TopicView {
+    let bytes = runtime.random.next_u128().to_be_bytes();
+    TopicView {
+        id: TopicId(uuid::Builder::from_random_bytes(bytes).into_uuid()),
+        name: name.to_owned(),
+        partitions,
+        configs: configs.clone(),
+        beginning: Beginning::default(),
     }
 }

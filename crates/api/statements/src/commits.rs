@@ -11,11 +11,11 @@ use crate::remainders::{Remainders, Work};
 use crate::transaction::{Changes, PartitionChanges};
 use millstream_record::{Columns, Limits as RecordLimits, split};
 use millstream_runtime::{Backoff, Runtime};
-use millstream_sql::Error;
+use millstream_sql::{Error, decode_fetched};
 use millstream_task::{
-    CommittedOffset, Error as TaskError, Fetched, Producer, Topics, between_steps,
+    CommittedOffset, Error as TaskError, Fetched, Producer, TopicView, Topics, between_steps,
 };
-use millstream_types::{BrokerId, ErrorKind, LeaderEpoch, Offset, TopicPartition};
+use millstream_types::{BrokerId, ErrorKind, LeaderEpoch, Offset, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const ID_PREFIX: &str = "millstream-stream-$insert";
 const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(60);
 const ABORT_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const READ_BYTES_MAX: usize = 1 << 20;
-/// A commit counts as a conflict if the keys that others have changed need more memory than this.
+/// Memory for the keys that others have changed. A commit checks more of them in several rounds.
 const CHANGED_BYTES_MAX: usize = 16 << 20;
 /// Estimated memory of such a key, besides its bytes.
 const KEY_BYTES: usize = 64;
@@ -47,8 +47,14 @@ pub(crate) struct Commits {
     table_locks: parking_lot::Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
 }
 
-/// The end of the checked records, for each partition whose writers can conflict.
-pub(crate) type Checked = BTreeMap<TopicPartition, Offset>;
+/// The offsets up to which a transaction is known to have no conflict.
+#[derive(Default)]
+pub(crate) struct Checked {
+    /// The end of the checked records, for each partition whose writers can conflict.
+    written: BTreeMap<TopicPartition, Offset>,
+    /// The end of each partition that a serializable transaction has read.
+    read: BTreeMap<TopicPartition, Offset>,
+}
 
 impl Commits {
     pub(crate) fn new(
@@ -157,15 +163,97 @@ impl Commits {
         }
     }
 
-    /// Fails if another writer has changed a row of these changes since their statements began.
-    pub(crate) async fn check(&self, changes: &Changes) -> Result<Checked, Error> {
-        let mut checked = Checked::new();
-        for one in changes.0.values() {
+    /// Fails if another writer has changed a row of these changes since their statements began, or
+    /// has appended after one of the ends in `read`.
+    pub(crate) async fn check(
+        &self,
+        changes: &Changes,
+        read: BTreeMap<TopicPartition, Offset>,
+    ) -> Result<Checked, Error> {
+        let mut written = BTreeMap::new();
+        for one in changes.0.values().filter(|one| !one.target().is_new) {
             if one.target().has_key || one.truncated().is_some() {
-                checked.insert(one.partition, self.check_from(one, Offset::ZERO).await?);
+                written.insert(one.partition, self.check_from(one, Offset::ZERO).await?);
             }
         }
+        let checked = Checked { written, read };
+        self.check_reads(&checked, &Changes::default()).await?;
         Ok(checked)
+    }
+
+    /// Fails if a partition that was read has new records besides those `appended`. Of two commits
+    /// that each write what the other has read, at least one sees the other after its appends.
+    async fn check_reads(&self, checked: &Checked, appended: &Changes) -> Result<(), Error> {
+        for (partition, end) in &checked.read {
+            let batches = appended.0.get(partition).map(PartitionChanges::batches);
+            let own: usize = batches.iter().flatten().map(|(_, batch)| batch.count).sum();
+            if self.topics.log_end(*partition).await?.0 - end.0 > own as i64 {
+                let image = self.remainders.quorum.image();
+                let table = image.topic(partition.topic).map(|it| it.name.to_string());
+                let table = table.unwrap_or_default();
+                return Err(Error::ConcurrentUpdate { table });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns an id for a remainder, which also names the group of its witness.
+    pub(crate) fn new_id(&self) -> String {
+        format!("{ID_PREFIX}-{:x}", self.runtime.random.next_u64())
+    }
+
+    /// Returns the group of the witness for the copy into a table.
+    pub(crate) fn witness_of(table: TopicId) -> String {
+        format!("{ID_PREFIX}-{table}")
+    }
+
+    /// Ends the transaction that `node` has left open, and returns whether the witness has an offset.
+    pub(crate) async fn has_committed(
+        &self,
+        node: BrokerId,
+        witness: &str,
+        partition: TopicPartition,
+    ) -> Result<bool, TaskError> {
+        self.abort_of(node).await?;
+        if self
+            .remainders
+            .quorum
+            .image()
+            .topic(partition.topic)
+            .is_none()
+        {
+            return Ok(false);
+        }
+        let committed = self.topics.committed(witness, &[partition]).await?;
+        Ok(committed.iter().any(Option::is_some))
+    }
+
+    /// Copies all records of a topic in one transaction, in which the group `witness` gets an offset
+    /// of the first partition of `to`. After an error, [`Self::has_committed`] ends that transaction.
+    pub(crate) async fn copy(
+        &self,
+        from: &TopicView,
+        to: &TopicView,
+        witness: &str,
+    ) -> Result<(), TaskError> {
+        let _guard = self.transaction.lock().await;
+        let id = &self.transactional_id;
+        let producer = self.topics.producer(id, TRANSACTION_TIME_MAX).await?;
+        for (source, target) in from.topic_partitions().zip(to.topic_partitions()) {
+            let mut offsets = self.settled(&to.name, source).await?;
+            while !offsets.is_empty() {
+                // Each batch fits the size limit of the table, but two may not.
+                let fetched = self.topics.read(source, offsets.start, 1).await?;
+                let (records, next) = decode_fetched(fetched, offsets.start)?;
+                if !records.is_empty() {
+                    producer.append(target, &records).await?;
+                }
+                offsets.start = next;
+            }
+        }
+        let first = to.topic_partitions().take(1);
+        let offsets = Vec::from_iter(first.map(|first| committed_offset((first, Offset::ZERO))));
+        producer.commit(witness, &offsets).await
     }
 
     /// Writes the changes, and continues even if the caller goes away.
@@ -208,7 +296,7 @@ impl Commits {
         if !has_rows && ends.len() == 1 {
             return Ok(self.truncate(table, &ends, None).await?);
         }
-        let id = format!("{ID_PREFIX}-{:x}", self.runtime.random.next_u64());
+        let id = self.new_id();
         let mut change = CatalogChange::new(&self.remainders.quorum);
         let work = Work::Truncation {
             ends: ends.clone(),
@@ -228,14 +316,15 @@ impl Commits {
 
     /// The `witness` is a group that gets offsets in the same transaction. After a crash, they show
     /// whether it has committed.
-    async fn write(
+    pub(crate) async fn write(
         &self,
         changes: &Changes,
         checked: &Checked,
         witness: Option<&str>,
     ) -> Result<(), Error> {
         let appends: usize = changes.0.values().map(|one| groups(one).len()).sum();
-        if appends == 0 || (appends == 1 && changes.0.len() == 1 && witness.is_none()) {
+        let is_plain = changes.0.len() == 1 && witness.is_none() && checked.read.is_empty();
+        if appends == 0 || (appends == 1 && is_plain) {
             return self.append_all(changes, checked, None).await;
         }
         let id = &self.transactional_id;
@@ -255,25 +344,25 @@ impl Commits {
         checked: &Checked,
         witness: Option<&str>,
     ) -> Result<(), Error> {
+        // Aborted records would make other serializable transactions fail too.
+        self.check_reads(checked, &Changes::default()).await?;
         let id = &self.transactional_id;
         let producer = self.topics.producer(id, TRANSACTION_TIME_MAX).await?;
         self.append_all(changes, checked, Some(&producer)).await?;
+        self.check_reads(checked, changes).await?;
         // `TRUNCATE` also has partitions without records, where no condition of an append guards
         // it. Of two such commits, at least one sees the records of the other here.
         for one in changes.0.values().filter(|one| one.batches().is_empty()) {
-            if let Some(seen) = checked.get(&one.partition)
+            if let Some(seen) = checked.written.get(&one.partition)
                 && self.topics.log_end(one.partition).await? > *seen
             {
                 return Err(conflict(one));
             }
         }
-        let offset = |(partition, offset)| CommittedOffset {
-            partition,
-            offset,
-            leader_epoch: LeaderEpoch::NONE,
-            metadata: String::new(),
-        };
-        let offsets = Vec::from_iter(truncated_ends(changes).into_iter().map(offset));
+        let first = witness.and_then(|_| changes.witness());
+        let mut ends = BTreeMap::from_iter(first.map(|first| (first, Offset::ZERO)));
+        ends.extend(truncated_ends(changes));
+        let offsets = Vec::from_iter(ends.into_iter().map(committed_offset));
         let committed = producer.commit(witness.unwrap_or(id), &offsets).await;
         committed.map_err(commit_error)
     }
@@ -288,7 +377,7 @@ impl Commits {
         for one in changes.0.values() {
             let deadline = clock.elapsed() + self.time_max;
             let mut backoff = CONFLICT_BACKOFF;
-            let mut seen = checked.get(&one.partition).copied();
+            let mut seen = checked.written.get(&one.partition).copied();
             for group in groups(one) {
                 let records = concatenate(&group, 0).await?;
                 while !self.append(one.partition, &records, seen, producer).await? {
@@ -389,31 +478,35 @@ impl Commits {
         let known = batches.iter().filter_map(|(known, _)| *known);
         let oldest = known.chain(emptied_at).min();
         let from = oldest.unwrap_or(readable.end).max(checked);
-        let changed = self.changed_keys(changes, from..readable.end).await?;
-        if emptied_at.is_some_and(|end| changed.values().any(|offset| *offset >= end.0)) {
-            return Err(conflict(changes));
-        }
-        for (known, batch) in batches {
-            let Some(known) = known.filter(|_| !changed.is_empty()) else {
-                continue;
-            };
-            let is_newer = |key: &[u8]| changed.get(key).is_some_and(|offset| *offset >= known.0);
-            if batch.load().await?.keys.iter().flatten().any(is_newer) {
+        let mut unread = from..readable.end;
+        while !unread.is_empty() {
+            let changed = self.changed_keys(changes, &mut unread).await?;
+            if emptied_at.is_some_and(|end| changed.values().any(|offset| *offset >= end.0)) {
                 return Err(conflict(changes));
+            }
+            for (known, batch) in &batches {
+                let Some(known) = known.filter(|_| !changed.is_empty()) else {
+                    continue;
+                };
+                let is_newer = |key: &[u8]| changed.get(key).is_some_and(|at| *at >= known.0);
+                if batch.load().await?.keys.iter().flatten().any(is_newer) {
+                    return Err(conflict(changes));
+                }
             }
         }
         Ok(readable.end)
     }
 
-    /// Returns the last offset of each key in a range. A range that can't be read is a conflict.
+    /// Takes the first records from a range, and returns the last offset of each of their keys. A
+    /// range that can't be read is a conflict.
     async fn changed_keys(
         &self,
         changes: &PartitionChanges,
-        mut offsets: Range<Offset>,
+        offsets: &mut Range<Offset>,
     ) -> Result<HashMap<Vec<u8>, i64>, Error> {
         let mut changed = HashMap::new();
         let mut bytes = 0;
-        while !offsets.is_empty() {
+        while !offsets.is_empty() && bytes <= CHANGED_BYTES_MAX {
             let from = offsets.start;
             let fetched = self
                 .topics
@@ -431,7 +524,7 @@ impl Commits {
                     bytes += key.len() + KEY_BYTES;
                 }
             }
-            if is_deleted || next <= from || bytes > CHANGED_BYTES_MAX {
+            if is_deleted || next <= from {
                 return Err(conflict(changes));
             }
             offsets.start = next;
@@ -444,8 +537,17 @@ fn transactional_id(node: BrokerId) -> String {
     format!("{ID_PREFIX}-{node}")
 }
 
+fn committed_offset((partition, offset): (TopicPartition, Offset)) -> CommittedOffset {
+    CommittedOffset {
+        partition,
+        offset,
+        leader_epoch: LeaderEpoch::NONE,
+        metadata: String::new(),
+    }
+}
+
 /// Returns the end of the old rows in each partition that `TRUNCATE` empties.
-fn truncated_ends(changes: &Changes) -> Vec<(TopicPartition, Offset)> {
+pub(crate) fn truncated_ends(changes: &Changes) -> Vec<(TopicPartition, Offset)> {
     let end = |one: &PartitionChanges| {
         let offsets = one.truncated().filter(|offsets| !offsets.is_empty())?;
         Some((one.partition, offsets.end))

@@ -3,7 +3,7 @@
 use crate::permissions::Client;
 use crate::{Load, Statements, Transaction};
 use millstream_access::Caller;
-use millstream_sql::{Error, Insert, Outcome, Request, Right, Session};
+use millstream_sql::{Error, Insert, Outcome, PendingTables, Request, Right, Session};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -35,9 +35,10 @@ impl Connection {
 
     /// Returns whether a topic or view exists for the caller.
     #[must_use]
-    pub fn has_table(&self, name: &str) -> bool {
-        let exists = self.statements.streams.topics.topic(name).is_some()
-            || self.session().views.query(name).is_some();
+    pub fn has_table(&self, name: &str, pending: &PendingTables) -> bool {
+        let topics = self.statements.streams.topics.as_ref();
+        let exists =
+            pending.topic(name, topics).is_some() || self.session().views.query(name).is_some();
         exists && self.may_describe(name)
     }
 
@@ -81,6 +82,16 @@ impl Connection {
             &insert,
             transaction,
         )
+    }
+
+    /// Adds the rows of a load to the transaction with which it has started, or commits them by
+    /// themselves. Returns their number.
+    pub async fn finish_load(
+        &self,
+        load: Load,
+        transaction: Option<&mut Transaction>,
+    ) -> Result<usize, Error> {
+        Box::pin(load.finish(&self.statements, &self.client, transaction)).await
     }
 
     /// Returns the new warnings about the views that statements have read.

@@ -2,6 +2,7 @@
 
 use crate::commits::Commits;
 use crate::functions::QuorumFunctions;
+use crate::materialized_views::own_topics;
 use crate::metrics::QueryMetrics;
 use crate::permissions::{CallerAccess, Client};
 use crate::queries::{Destination, Queries};
@@ -17,10 +18,11 @@ use millstream_access::Caller;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_schema::SchemaCache;
 use millstream_sql::{
-    Command, Engine, EngineConfig, Error, Limits, Outcome, Request, Rows, Session, StreamKind,
-    drops_view,
+    Command, DropTable, Engine, EngineConfig, Error, Limits, Outcome, Request, Rows, Session,
+    StreamKind, drops_view,
 };
 use serde_json::{Map, Value};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Runs SQL statements with the permissions of their callers.
@@ -181,8 +183,8 @@ impl Statements {
                         "the schema {name} has the tables and views whose names begin with \"{name}.\""
                     ),
                 )),
-                Command::DropTable(table) => self.drop_table(client, &table).await,
-                Command::CreateIndex(table) => self.create_index(client, &table),
+                Command::DropTable(table) => self.drop_alone(client, &table).await,
+                Command::CreateIndex(table) => self.create_index(client, &request, &table),
                 Command::CreateTable(table) => self.create_table(client, &request, &table).await,
                 Command::CreateView(view) => self.create_view(client, &view).await,
                 Command::DropView { name, if_exists } => {
@@ -229,8 +231,8 @@ impl Statements {
         })
     }
 
-    /// Runs one statement that sees the changes of a transaction. Only changes of rows become part
-    /// of it.
+    /// Runs one statement that sees the changes of a transaction. Changes of rows, `DROP TABLE` and
+    /// new tables under dropped names become part of it.
     pub(crate) fn run_in<'a>(
         &'a self,
         client: &'a Client,
@@ -238,28 +240,45 @@ impl Statements {
         transaction: &'a mut Transaction,
     ) -> BoxFuture<'a, Result<Outcome, Error>> {
         Box::pin(async move {
+            client.caller.require_not_revoked()?;
             let command = Command::parse(&request.sql)?;
-            if let Command::Write(write) = &command {
-                client.caller.require_not_revoked()?;
-                return self.write(client, &request, write, transaction).await;
+            if needs_committed_drops(&command, &request.sql, transaction) {
+                self.commit(client, transaction.take_early()).await?;
             }
-            let dropped = match &command {
-                Command::DropTable(table) => self.streams.topics.topic(&table.name),
-                _ => None,
-            };
-            let (client, request) = transaction.changes().show(client, &request);
-            let mut outcome = self.run(&client, request, false).await?;
-            if let Outcome::Done { warning, .. } = &mut outcome {
-                transaction.dropped.extend(dropped.map(|topic| topic.id));
-                transaction.has_lasting_effects = true;
-                if command == Command::CreateStream && !transaction.is_empty() {
-                    let late = "streams and materialized views get the rows of this transaction only after COMMIT";
-                    let both = warning.as_ref().map(|first| format!("{first}; {late}"));
-                    *warning = Some(both.unwrap_or_else(|| late.to_owned()));
+            let (client, request) = transaction.show(transaction.changes(), client, &request);
+            let is_pending = |name: &str| request.pending.0.contains_key(name);
+            let outcome = match &command {
+                Command::Write(write) => self.write(&client, &request, write, transaction).await,
+                Command::DropTable(table) => self.drop_table(&client, table, transaction).await,
+                Command::CreateTable(table) if is_pending(&table.name) => {
+                    self.create_pending_table(&client, &request, table, transaction)
+                        .await
                 }
-            }
-            Ok(outcome)
+                Command::AddColumns(columns) if is_pending(&columns.table) => {
+                    self.add_pending_columns(&client, &request, columns, transaction)
+                        .await
+                }
+                _ => {
+                    let outcome = self.run(&client, request.clone(), false).await;
+                    outcome.map(|outcome| note_lasting(outcome, &command, transaction))
+                }
+            };
+            transaction.count_pins();
+            outcome
         })
+    }
+
+    /// Drops a table in a transaction of its own, and again if another table has taken its name.
+    async fn drop_alone(&self, client: &Client, table: &DropTable) -> Result<Outcome, Error> {
+        let mut attempts = self.attempts(None).await;
+        loop {
+            let mut transaction = Transaction::default();
+            let outcome = self.drop_table(client, table, &mut transaction).await?;
+            let result = self.commit(client, transaction).await;
+            if !attempts.go_on(result.as_ref().err()).await {
+                return result.map(|()| outcome);
+            }
+        }
     }
 
     /// Creates a stream or a materialized view.
@@ -322,6 +341,43 @@ impl Statements {
             ..rows
         })
     }
+}
+
+/// Returns whether a statement takes effect at once, and may need a name that the transaction has
+/// dropped. Any word counts as a name.
+fn needs_committed_drops(command: &Command, sql: &str, transaction: &Transaction) -> bool {
+    let words = |text: &str| {
+        let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+        BTreeSet::from_iter(words.map(str::to_ascii_lowercase))
+    };
+    match command {
+        Command::CreateStream | Command::CreateView(_) => {
+            let used = words(sql);
+            let pending = transaction.pending_tables();
+            pending.0.keys().any(|name| words(name).is_subset(&used))
+        }
+        // The topic of a view is deleted after the view.
+        Command::CreateTable(table) => {
+            let mut views = transaction.drops().flat_map(|dropped| &dropped.views);
+            views.any(|view| own_topics(view).contains(&table.name))
+        }
+        _ => false,
+    }
+}
+
+/// Notes a statement that has taken effect outside of its transaction.
+fn note_lasting(mut outcome: Outcome, command: &Command, transaction: &mut Transaction) -> Outcome {
+    if let Outcome::Done { warning, .. } = &mut outcome {
+        let has_no_effect = matches!(command, Command::CreateIndex(_) | Command::CreateSchema(_));
+        transaction.has_lasting_effects |= !has_no_effect;
+        if *command == Command::CreateStream && !transaction.all().is_empty() {
+            let late =
+                "streams and materialized views get the rows of this transaction only after COMMIT";
+            let both = warning.as_ref().map(|first| format!("{first}; {late}"));
+            *warning = Some(both.unwrap_or_else(|| late.to_owned()));
+        }
+    }
+    outcome
 }
 
 pub(crate) fn done(tag: &str, message: String) -> Outcome {

@@ -280,13 +280,35 @@ impl Streams {
         &self,
         caller: &Caller,
         views: &[StreamSpec],
-        mut change: CatalogChange,
+        change: CatalogChange,
+    ) -> Result<(), Error> {
+        self.check_droppable(caller, views).await?;
+        self.delete_views(views, change).await
+    }
+
+    pub(crate) async fn check_droppable(
+        &self,
+        caller: &Caller,
+        views: &[StreamSpec],
     ) -> Result<(), Error> {
         for view in views {
             self.check_no_readers(caller, view, "be dropped", views)
                 .await?;
             if let Some(stored) = self.host.deployment(&StreamSpec::key(&view.name)) {
                 stored.check_not_member()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::drop_views`], without its checks.
+    pub(crate) async fn delete_views(
+        &self,
+        views: &[StreamSpec],
+        mut change: CatalogChange,
+    ) -> Result<(), Error> {
+        for view in views {
+            if let Some(stored) = self.host.deployment(&StreamSpec::key(&view.name)) {
                 let topics = own_topics(view);
                 topics.iter().for_each(|topic| change.delete_schemas(topic));
                 change.put(&stored.deleted_with(&topics));
@@ -311,7 +333,7 @@ impl Streams {
     }
 }
 
-fn own_topics(view: &StreamSpec) -> Vec<String> {
+pub(crate) fn own_topics(view: &StreamSpec) -> Vec<String> {
     std::iter::once(&view.output)
         .chain(&view.late_topic)
         .cloned()

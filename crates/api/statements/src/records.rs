@@ -3,7 +3,7 @@
 
 use arrow::array::RecordBatch;
 use millstream_access::{Caller, Transfer};
-use millstream_record::Columns;
+use millstream_record::{Columns, KeySet};
 use millstream_runtime::Runtime;
 use millstream_sql::{Engine, Error, Limits, RecordWriter, Spool};
 use millstream_task::partition_of;
@@ -23,6 +23,8 @@ const STATEMENT_BYTES: usize = 2 << 10;
 const GUARANTEED_BYTES: usize = 1 << 20;
 /// Beyond this size, the records of a transaction wait in a worker process.
 const LOCAL_BYTES_MAX: usize = 8 << 20;
+/// More keys are sorted on a compute thread.
+const INLINE_KEYS_MAX: usize = 1 << 10;
 
 /// The memory for the uncommitted records of all transactions of a node.
 #[derive(Clone)]
@@ -40,7 +42,7 @@ pub(crate) struct Collector {
     writer: Arc<RecordWriter>,
     placement: Placement,
     now: TimestampMs,
-    pub(crate) records: Records,
+    records: Records,
 }
 
 /// Collected records of a statement.
@@ -51,6 +53,8 @@ pub(crate) struct Records {
     /// Partition of each row, in the order of the statement.
     partitions: Vec<i32>,
     pub(crate) count: usize,
+    /// The keys stay in the node while the batches are in a spool.
+    pub(crate) keys: KeySet,
     /// Memory of this statement and the earlier ones of its transaction.
     pub(crate) usage: Usage,
     permits: Vec<OwnedSemaphorePermit>,
@@ -195,6 +199,22 @@ impl Collector {
         caller.pace(Transfer::Produce, bytes).await;
         Ok(())
     }
+
+    pub(crate) async fn finish(self) -> Result<Arc<Records>, Error> {
+        let mut records = self.records;
+        let is_small = records.keys.len() <= INLINE_KEYS_MAX;
+        let sorted = async move {
+            records.keys.sort();
+            Arc::new(records)
+        };
+        if is_small {
+            return Ok(sorted.await);
+        }
+        let sorted = self.memory.runtime.compute.run(sorted).await;
+        sorted.map_err(|error| Error::Aborted {
+            reason: error.to_string(),
+        })
+    }
 }
 
 impl Records {
@@ -218,6 +238,19 @@ impl Records {
             }
         }
         Ok(places)
+    }
+
+    /// Returns the key at a position of [`Self::keys`].
+    pub(crate) async fn key_at(&self, position: usize) -> Result<Vec<u8>, Error> {
+        for batch in Vec::from_iter(self.batches.values().flatten()) {
+            let records = batch.load().await?;
+            let mut keys = records.keys.iter().flatten();
+            if let Some(key) = keys.find(|key| self.keys.position(key) == Some(position)) {
+                return Ok(key.to_vec());
+            }
+        }
+        let reason = "a key has no record".to_owned();
+        Err(Error::Internal { reason })
     }
 
     /// Adds records and returns their size.
@@ -253,6 +286,7 @@ impl Records {
             batches.push(batch);
             total += bytes;
         }
+        self.keys.add(new);
         self.count += new.len();
         self.usage.local_bytes += total;
         total

@@ -5,6 +5,7 @@
 
 use crate::Statements;
 use crate::catalog::CatalogChange;
+use crate::replacement::Replacement;
 use millstream_access::Access;
 use millstream_metadata::deployments::{Delete, Put};
 use millstream_metadata::{DeploymentRecord, Image};
@@ -32,6 +33,10 @@ pub(crate) enum Work {
     },
     /// Computes the readers of a replaced view again, unless they have left these generations.
     Readers(Vec<(String, u32)>),
+    /// Drops and creates the tables of a transaction, if that has committed.
+    Replacement(Replacement),
+    /// Copies the staged rows into this table.
+    Fill(TopicId),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -101,7 +106,7 @@ impl Remainders {
         (!is_running && (stored.node == here || is_heir)).then_some(stored)
     }
 
-    fn removal(&self, id: &str) -> CatalogChange {
+    pub(crate) fn removal(&self, id: &str) -> CatalogChange {
         let mut change = CatalogChange::new(&self.quorum);
         change.push(Delete {
             kind: KIND.to_owned(),
@@ -184,6 +189,8 @@ impl Statements {
                 }
             }
             Work::Readers(readers) => self.resume_readers(access, object, readers).await?,
+            Work::Replacement(plan) => return self.replacer().resume(*node, id, plan).await,
+            Work::Fill(table) => return self.replacer().fill(*node, id, (object, *table)).await,
         }
         change.commit().await
     }

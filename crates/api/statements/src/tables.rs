@@ -1,29 +1,42 @@
 //! `CREATE TABLE` and `ALTER TABLE`.
 
-use crate::Statements;
+use crate::catalog::new_topic;
 use crate::commits::Checked;
 use crate::dispatch::done;
 use crate::permissions::Client;
 use crate::queries::Destination;
-use crate::records::Usage;
+use crate::records::{Records, Usage};
 use crate::remainders::{Remainder, Work};
 use crate::streams::POLL_INTERVAL;
-use crate::transaction::{Change, Changes, Target};
+use crate::transaction::{Change, Changes, Definition, Target};
+use crate::{Statements, Transaction};
+use arrow::datatypes::SchemaRef;
 use millstream_access::Right;
+use millstream_metadata::tables::storable;
+use millstream_metadata::topics::check_new;
 use millstream_metadata::{Schema, SchemaType as StoredType};
-use millstream_schema::{MemorySchemas, SchemaType, value_subject};
+use millstream_schema::{MemorySchemas, SchemaLookup, SchemaType, value_subject};
 use millstream_sql::{
-    AddColumns, CreateTable, Error, Insert, Outcome, Purpose, RecordWriter, Request, StreamSpec,
-    is_sql_table, table_schema,
+    AddColumns, CreateTable, Error, Insert, NewTable, Outcome, PendingTables, Purpose,
+    RecordWriter, Request, SqlState, StreamSpec, is_sql_table, primary_key, staging_topic,
+    table_schema,
 };
 use millstream_task::{
     DeploymentSpec, Error as TaskError, TopicView, after_next_record, between_steps,
     check_not_internal,
 };
-use millstream_types::{ErrorKind, TopicId};
+use millstream_types::{ErrorKind, PRODUCE_FUNCTION, TopicId};
 use std::sync::Arc;
 
 const CREATE_TABLE: &str = "CREATE TABLE";
+const ALTER_TABLE: &str = "ALTER TABLE";
+
+/// A new table after its query has run.
+struct Draft {
+    schema: Option<String>,
+    records: Arc<Records>,
+    outcome: Outcome,
+}
 
 impl Statements {
     pub(crate) async fn add_columns(
@@ -32,44 +45,73 @@ impl Statements {
         request: &Request,
         columns: &AddColumns,
     ) -> Result<Outcome, Error> {
-        const TAG: &str = "ALTER TABLE";
+        let name = &columns.table;
+        let Some(types) = self.added_columns(client, request, columns).await? else {
+            return Ok(done(ALTER_TABLE, format!("table {name} does not exist")));
+        };
+        let _guard = self.streams.ddl_lock.lock().await;
+        let (version, schema) = wider_schema(columns, &types, self.streams.lookup.as_ref())?;
+        if let Some(text) = schema {
+            let mut change = self.streams.change();
+            change.register(&value_subject(name), json_schema(text), Some(Some(version)));
+            let target = millstream_access::Target::new("topic", name);
+            let work = change.commit();
+            client.caller.perform(ALTER_TABLE, target, work).await?;
+        }
+        Ok(done(ALTER_TABLE, format!("table {name} altered")))
+    }
+
+    /// Like [`Self::add_columns`], for a name that the transaction has dropped.
+    pub(crate) async fn add_pending_columns(
+        &self,
+        client: &Client,
+        request: &Request,
+        columns: &AddColumns,
+        transaction: &mut Transaction,
+    ) -> Result<Outcome, Error> {
+        let name = &columns.table;
+        let Some(types) = self.added_columns(client, request, columns).await? else {
+            return Ok(done(ALTER_TABLE, format!("table {name} does not exist")));
+        };
+        let schemas = request.pending.schemas(self.streams.lookup.clone());
+        if let (_, schema @ Some(_)) = wider_schema(columns, &types, schemas.as_ref())? {
+            let topic = self.writable_topic(name, &request.pending)?;
+            transaction.define(Definition::Create(NewTable { topic, schema }));
+        }
+        Ok(done(ALTER_TABLE, format!("table {name} altered")))
+    }
+
+    /// Returns the types of the new columns, or `None` if the statement allows a missing table.
+    async fn added_columns(
+        &self,
+        client: &Client,
+        request: &Request,
+        columns: &AddColumns,
+    ) -> Result<Option<SchemaRef>, Error> {
         let name = &columns.table;
         client.caller.require(Right::Create(name))?;
         client.caller.require(Right::Write(name))?;
-        if columns.if_exists && self.streams.topics.topic(name).is_none() {
-            return Ok(done(TAG, format!("table {name} does not exist")));
+        let pending = &request.pending;
+        if columns.if_exists && pending.topic(name, self.streams.topics.as_ref()).is_none() {
+            return Ok(None);
         }
         require_sql_table(
-            &self.writable_topic(name)?,
-            TAG,
+            &self.writable_topic(name, pending)?,
+            ALTER_TABLE,
             "register a new version of its schema",
         )?;
-        let types = self
-            .rows(client, request, &columns.query, Destination::Topic)
-            .await?
-            .schema;
-        let _guard = self.streams.ddl_lock.lock().await;
-        let subject = value_subject(name);
-        let lookup = self.streams.lookup.as_ref();
-        let latest = lookup.latest(&subject).ok_or_else(|| Error::Invalid {
-            reason: format!("{name:?} has only whole values and no schema; copy its rows to a table with columns"),
-        })?;
-        if let Some(text) = columns.schema(&latest, &types, lookup)? {
-            draft_registry(name, Some(&text))?;
-            let mut change = self.streams.change();
-            change.register(&subject, json_schema(text), Some(Some(latest.version)));
-            let work = change.commit();
-            client
-                .caller
-                .perform(TAG, millstream_access::Target::new("topic", name), work)
-                .await?;
-        }
-        Ok(done(TAG, format!("table {name} altered")))
+        let rows = self.rows(client, request, &columns.query, Destination::Topic);
+        Ok(Some(rows.await?.schema))
     }
 
-    pub(crate) fn create_index(&self, client: &Client, table: &str) -> Result<Outcome, Error> {
+    pub(crate) fn create_index(
+        &self,
+        client: &Client,
+        request: &Request,
+        table: &str,
+    ) -> Result<Outcome, Error> {
         client.caller.require(Right::Write(table))?;
-        self.writable_topic(table)?;
+        self.writable_topic(table, &request.pending)?;
         Ok(Outcome::Done {
             tag: "CREATE INDEX".to_owned(),
             message: format!("topic {table} is unchanged"),
@@ -92,13 +134,94 @@ impl Statements {
         check_rights(client, table)?;
         self.await_name(name).await?;
         if self.streams.topics.topic(name).is_some() {
-            let reason =
-                format!("topic {name:?} already exists; choose another name, or use INSERT INTO");
-            return table
-                .if_not_exists
-                .then(|| done(CREATE_TABLE, format!("topic {name} already exists")))
-                .ok_or(Error::AlreadyExists { reason });
+            return exists(table);
         }
+        let draft = self.draft(client, request, table, Usage::default()).await?;
+        let has_rows = draft.records.count > 0;
+        let (topic, remainder) = self
+            .create_topic(client, table, draft.schema, has_rows)
+            .await?;
+        between_steps(name)?;
+        let target = Target {
+            topic,
+            has_key: false,
+            is_new: false,
+            offsets: Vec::new(),
+        };
+        let changes = Changes::of(&Arc::new(Change::appending(target, draft.records)));
+        self.commits
+            .commit(changes, Checked::default())
+            .await
+            .map_err(|error| Error::Service {
+                kind: error.kind(),
+                message: format!(
+                    "the table {name:?} is dropped again unless all its rows were written: {error}"
+                ),
+            })?;
+        if let Some(remainder) = remainder {
+            remainder.end().await?;
+        }
+        Ok(draft.outcome)
+    }
+
+    /// Creates a table under a name that the transaction has dropped. Its topic waits for the commit.
+    pub(crate) async fn create_pending_table(
+        &self,
+        client: &Client,
+        request: &Request,
+        table: &CreateTable,
+        transaction: &mut Transaction,
+    ) -> Result<Outcome, Error> {
+        let name = &table.name;
+        let streams = &self.streams;
+        check_rights(client, table)?;
+        if request
+            .pending
+            .topic(name, streams.topics.as_ref())
+            .is_some()
+        {
+            return exists(table);
+        }
+        client.check_no_view(name)?;
+        // The rows would meet the function only after the old table is gone.
+        if table.configs.contains_key(PRODUCE_FUNCTION) {
+            return Err(Error::Unsupported {
+                what: format!(
+                    "{PRODUCE_FUNCTION} for a table whose name the transaction has dropped"
+                ),
+                instead: "commit the DROP first".to_owned(),
+            });
+        }
+        let topic = new_topic(&streams.runtime, name, table.partitions, &table.configs);
+        let image = streams.remainders.quorum.image();
+        let options = storable(&image, &table.configs);
+        check_new(&image, &staging_topic(topic.id), &options).map_err(|error| Error::Invalid {
+            reason: error.to_string(),
+        })?;
+        let draft = self
+            .draft(client, request, table, transaction.usage())
+            .await?;
+        let target = Target {
+            topic: topic.clone(),
+            has_key: !table.primary_key.is_empty(),
+            is_new: true,
+            offsets: Vec::new(),
+        };
+        let schema = draft.schema;
+        transaction.define(Definition::Create(NewTable { topic, schema }));
+        transaction.push(Change::appending(target, draft.records));
+        Ok(draft.outcome)
+    }
+
+    /// Runs the query of a new table.
+    async fn draft(
+        &self,
+        client: &Client,
+        request: &Request,
+        table: &CreateTable,
+        usage: Usage,
+    ) -> Result<Draft, Error> {
+        let name = &table.name;
         let request = &for_new_table(request);
         let mut rows = self
             .rows(client, request, &table.query, Destination::Topic)
@@ -114,44 +237,24 @@ impl Statements {
             .with_time_zone(request.time_zone.clone());
         let options = (table.partitions, &table.configs);
         let records = self
-            .collect(
-                &client.caller,
-                (&mut rows, writer),
-                options,
-                Usage::default(),
-            )
+            .collect(&client.caller, (&mut rows, writer), options, usage)
             .await?;
         let count = records.count;
-        let (topic, remainder) = self.create_topic(client, table, schema, count > 0).await?;
-        between_steps(name)?;
-        let target = Target {
-            topic,
-            has_key: false,
-            offsets: Vec::new(),
-        };
-        let changes = Changes::of(&Arc::new(Change::appending(target, records)));
-        self.commits
-            .commit(changes, Checked::new())
-            .await
-            .map_err(|error| Error::Service {
-                kind: error.kind(),
-                message: format!(
-                    "the table {name:?} is dropped again unless all its rows were written: {error}"
-                ),
-            })?;
-        if let Some(remainder) = remainder {
-            remainder.end().await?;
-        }
         let tag = if count == 0 {
             CREATE_TABLE.to_owned()
         } else {
             format!("SELECT {count}")
         };
-        Ok(Outcome::Done {
+        let outcome = Outcome::Done {
             tag,
             message: format!("topic {name} created with {count} records"),
             left_out: (rows.left_out)(),
             warning: None,
+        };
+        Ok(Draft {
+            schema,
+            records,
+            outcome,
         })
     }
 
@@ -250,15 +353,35 @@ impl Statements {
         Ok(true)
     }
 
-    /// Returns a topic whose rows a statement may change now.
-    pub(crate) fn changeable_topic(&self, name: &str) -> Result<TopicView, Error> {
-        let topic = self.writable_topic(name)?;
+    /// Returns a table whose rows a statement may change now, without its offsets.
+    pub(crate) fn target(&self, name: &str, pending: &PendingTables) -> Result<Target, Error> {
+        let topic = self.writable_topic(name, pending)?;
         topic.check_not_replaced()?;
-        Ok(topic)
+        let schemas = pending.schemas(self.streams.lookup.clone());
+        let has_key = !primary_key(name, schemas.as_ref()).is_empty();
+        if has_key && !is_sql_table(&topic) {
+            let reason = format!(
+                "SQL changes only the tables of CREATE TABLE, but the rows of {name:?} come from a source, a stream or a function, which would not know of the change; change the table that it reads"
+            );
+            return Err(SqlState::WrongObjectType.error(reason));
+        }
+        Ok(Target {
+            is_new: pending.is_new(topic.id),
+            topic,
+            has_key,
+            offsets: Vec::new(),
+        })
     }
 
-    fn writable_topic(&self, name: &str) -> Result<TopicView, Error> {
+    fn writable_topic(&self, name: &str, pending: &PendingTables) -> Result<TopicView, Error> {
         check_not_internal(name)?;
+        if let Some(table) = pending.0.get(name) {
+            let topic = table.as_ref().map(|table| table.topic.clone());
+            return topic.ok_or_else(|| Error::UnknownTable {
+                table: name.to_owned(),
+                hint: "this transaction has dropped it".to_owned(),
+            });
+        }
         if self
             .streams
             .specs()
@@ -295,7 +418,32 @@ fn check_rights(client: &Client, table: &CreateTable) -> Result<(), Error> {
     Ok(())
 }
 
-const fn json_schema(text: String) -> Schema {
+/// Returns the answer to a `CREATE TABLE` whose name is taken.
+fn exists(table: &CreateTable) -> Result<Outcome, Error> {
+    let name = &table.name;
+    let reason = format!("topic {name:?} already exists; choose another name, or use INSERT INTO");
+    table
+        .if_not_exists
+        .then(|| done(CREATE_TABLE, format!("topic {name} already exists")))
+        .ok_or(Error::AlreadyExists { reason })
+}
+
+/// Returns the latest version of a table's schema, and the next one unless it has all the columns.
+fn wider_schema(
+    columns: &AddColumns,
+    types: &SchemaRef,
+    schemas: &dyn SchemaLookup,
+) -> Result<(i32, Option<String>), Error> {
+    let name = &columns.table;
+    let latest = schemas.latest(&value_subject(name)).ok_or_else(|| Error::Invalid {
+        reason: format!("{name:?} has only whole values and no schema; copy its rows to a table with columns"),
+    })?;
+    let text = columns.schema(&latest, types, schemas)?;
+    draft_registry(name, text.as_deref())?;
+    Ok((latest.version, text))
+}
+
+pub(crate) const fn json_schema(text: String) -> Schema {
     Schema {
         schema_type: StoredType::Json,
         text,

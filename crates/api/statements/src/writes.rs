@@ -1,26 +1,34 @@
 //! `INSERT`, `UPDATE`, `DELETE` and `TRUNCATE`, which add changes to a transaction, and `COMMIT`.
 
-use crate::commits::{CONFLICT_BACKOFF, unknown_outcome};
+use crate::commits::{CONFLICT_BACKOFF, Commits, unknown_outcome};
+use crate::drop_table::Drops;
 use crate::permissions::Client;
 use crate::queries::Destination;
 use crate::records::{Records, Usage};
 use crate::tables::require_sql_table;
 use crate::transaction::{Change, Changes, Target};
-use crate::{Statements, Transaction};
-use arrow::array::RecordBatch;
+use crate::{Isolation, Savepoint, Statements, Transaction};
+use arrow::array::{ArrayRef, BinaryArray, RecordBatch};
 use arrow::compute::interleave_record_batch;
-use arrow::util::display::array_value_to_string;
+use arrow::datatypes::{DataType, Field, Schema};
+use arrow::error::ArrowError;
 use futures::{StreamExt, TryStreamExt};
 use millstream_access::{Caller, Right};
+use millstream_record::KeySet;
+use millstream_runtime::{Backoff, Clock};
+use millstream_schema::SchemaLookup;
+use millstream_schema::layout::KEY;
 use millstream_sql::{
     EXCLUDED, Error, Insert, LeftOut, Modify, Outcome, RecordWriter, Request, Returning, Rows,
-    Upsert, Write, batch_bytes, primary_key,
+    SqlState, Upsert, Write, batch_bytes, primary_key,
 };
 use millstream_task::TopicView;
-use millstream_types::TopicConfig;
+use millstream_types::{Offset, TopicConfig};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::OwnedMutexGuard;
 
 /// Size limit of the rows of `RETURNING`, which wait in memory until the statement has succeeded.
 const RETURNED_BYTES_MAX: usize = 16 << 20;
@@ -31,11 +39,36 @@ struct Writing<'a> {
     client: Client,
     request: Request,
     transaction: &'a mut Transaction,
+    /// The schemas as the transaction sees them.
+    schemas: Arc<dyn SchemaLookup>,
+    /// Start of the changes that have the rows of `RETURNING`.
+    start_of_rows: Savepoint,
     /// Rows that it has written.
     count: usize,
     left_out: Vec<LeftOut>,
     /// Rows of an `INSERT` before `ON CONFLICT` has changed or dropped them.
     proposed: Option<Arc<Change>>,
+}
+
+/// The attempts of a statement that is a transaction of its own.
+pub(crate) struct Attempts<'a> {
+    commits: &'a Commits,
+    clock: &'a dyn Clock,
+    deadline: Duration,
+    backoff: Backoff,
+    _turn: Option<OwnedMutexGuard<()>>,
+}
+
+impl Attempts<'_> {
+    /// Returns whether to try again after an attempt with this error, and waits before that.
+    pub(crate) async fn go_on(&mut self, error: Option<&Error>) -> bool {
+        let is_conflict = matches!(error, Some(Error::ConcurrentUpdate { .. }));
+        if !is_conflict || self.clock.elapsed() > self.deadline {
+            return false;
+        }
+        self.commits.back_off(&mut self.backoff).await;
+        true
+    }
 }
 
 impl Statements {
@@ -51,28 +84,39 @@ impl Statements {
         {
             return Box::pin(self.erase(client, request, topic, modify)).await;
         }
-        let _turn = match write.table().filter(|table| self.has_key(table)) {
-            Some(table) => Some(self.commits.take_turn(table).await),
-            None => None,
-        };
-        let clock = &self.streams.clock;
-        let deadline = clock.elapsed() + self.commits.time_max;
-        let mut backoff = CONFLICT_BACKOFF;
+        let mut attempts = self.attempts(write.table()).await;
         loop {
             let mut transaction = Transaction::default();
             let result = match self.write(client, request, write, &mut transaction).await {
                 Ok(outcome) => self.commit(client, transaction).await.map(|()| outcome),
                 Err(error) => Err(error),
             };
-            if !matches!(result, Err(Error::ConcurrentUpdate { .. })) || clock.elapsed() > deadline
-            {
+            let error = result.as_ref().err().cloned();
+            if !attempts.go_on(error.as_ref()).await {
                 return result;
             }
-            self.commits.back_off(&mut backoff).await;
         }
     }
 
-    /// Adds the changes of a statement to a transaction. After an error, some may have been added.
+    /// Starts the attempts of a statement, after its turn if it writes a table with a key.
+    pub(crate) async fn attempts(&self, table: Option<&str>) -> Attempts<'_> {
+        let has_key = |table: &&str| !primary_key(table, self.streams.lookup.as_ref()).is_empty();
+        let turn = match table.filter(has_key) {
+            Some(table) => Some(self.commits.take_turn(table).await),
+            None => None,
+        };
+        let clock = self.streams.clock.as_ref();
+        Attempts {
+            commits: &self.commits,
+            clock,
+            deadline: clock.elapsed() + self.commits.time_max,
+            backoff: CONFLICT_BACKOFF,
+            _turn: turn,
+        }
+    }
+
+    /// Adds the changes of a statement to a transaction, which `client` and `request` must show.
+    /// After an error, some may have been added.
     pub(crate) async fn write(
         &self,
         client: &Client,
@@ -80,11 +124,12 @@ impl Statements {
         write: &Write,
         transaction: &mut Transaction,
     ) -> Result<Outcome, Error> {
-        let (client, request) = transaction.changes().show(client, request);
         let mut writing = Writing {
             statements: self,
-            client,
-            request,
+            client: client.clone(),
+            request: request.clone(),
+            schemas: request.pending.schemas(self.streams.lookup.clone()),
+            start_of_rows: transaction.savepoint(),
             transaction,
             count: 0,
             proposed: None,
@@ -116,37 +161,26 @@ impl Statements {
     ) -> Result<(), Error> {
         let caller = &client.caller;
         let changes = transaction.changes();
-        if changes.0.is_empty() {
+        let read = transaction.reads();
+        let deletions = transaction.deletions();
+        let dropped = Vec::from_iter(transaction.drops().filter(|one| !one.is_new).cloned());
+        let created = Vec::from_iter(transaction.pending_tables().new_tables().cloned());
+        drop(transaction);
+        if changes.0.is_empty() && read.is_empty() && dropped.is_empty() {
             return Ok(());
         }
-        let deletions = transaction.deletions();
-        drop(transaction);
-        let mut last = None;
-        for one in changes.0.values() {
-            let topic = &one.target().topic;
-            if last.replace(topic.id) == Some(topic.id) {
-                continue;
-            }
-            caller.require_not_revoked()?;
-            caller.require(Right::Write(&topic.name))?;
-            if self
-                .streams
-                .topics
-                .topic(&topic.name)
-                .is_none_or(|now| now.id != topic.id)
-            {
-                return Err(Error::UnknownTable {
-                    table: topic.name.clone(),
-                    hint: "it was dropped during the transaction, so no row was written".to_owned(),
-                });
-            }
-            if one.truncated().is_some() {
-                self.check_truncation(caller, topic)?;
-            }
-        }
+        self.check_targets(caller, &changes)?;
         // Checking all partitions first leaves aborted records only after rare races. The client can
         // still cancel while the check waits for other writers.
-        let checked = self.commits.check(&changes).await?;
+        let checked = self.commits.check(&changes, read).await?;
+        if !dropped.is_empty() {
+            let drops = Drops {
+                dropped,
+                created,
+                events: Vec::from_iter(deletions),
+            };
+            return Box::pin(self.commit_drops(client, drops, changes, checked)).await;
+        }
         client.has_begun_commit.store(true, Ordering::Relaxed);
         if deletions.is_empty() {
             return self.commits.commit(changes, checked).await;
@@ -164,6 +198,37 @@ impl Statements {
             .map_err(|_| unknown_outcome("the node stops"))?
     }
 
+    /// Checks that the tables of a transaction still exist, and that the caller may change them.
+    fn check_targets(&self, caller: &Caller, changes: &Changes) -> Result<(), Error> {
+        let mut last = None;
+        for one in changes.0.values() {
+            let topic = &one.target().topic;
+            if last.replace(topic.id) == Some(topic.id) {
+                continue;
+            }
+            caller.require_not_revoked()?;
+            caller.require(Right::Write(&topic.name))?;
+            if one.target().is_new {
+                continue;
+            }
+            if self
+                .streams
+                .topics
+                .topic(&topic.name)
+                .is_none_or(|now| now.id != topic.id)
+            {
+                return Err(Error::UnknownTable {
+                    table: topic.name.clone(),
+                    hint: "it was dropped during the transaction, so no row was written".to_owned(),
+                });
+            }
+            if one.truncated().is_some() {
+                self.check_truncation(caller, topic)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Converts all rows to records for a topic with these partitions and options.
     pub(crate) async fn collect(
         &self,
@@ -171,16 +236,31 @@ impl Statements {
         (rows, writer): (&mut Rows, RecordWriter),
         topic: (i32, &BTreeMap<String, String>),
         usage: Usage,
-    ) -> Result<Records, Error> {
+    ) -> Result<Arc<Records>, Error> {
         let mut collector = self.memory.collector(writer, topic, usage)?;
         while let Some(batch) = rows.batches.try_next().await? {
             collector.add(caller, batch).await?;
         }
-        Ok(collector.records)
+        collector.finish().await
     }
 
-    pub(crate) fn has_key(&self, table: &str) -> bool {
-        !primary_key(table, self.streams.lookup.as_ref()).is_empty()
+    /// Sets the offsets that a statement knows: those of the transaction's pins, if it has some.
+    pub(crate) async fn note_offsets(
+        &self,
+        target: &mut Target,
+        transaction: &Transaction,
+    ) -> Result<(), Error> {
+        for partition in target.topic.topic_partitions() {
+            let mut offsets = Offset::ZERO..Offset::ZERO;
+            if !target.is_new {
+                offsets = self.commits.settled(&target.topic.name, partition).await?;
+            }
+            if transaction.isolation != Isolation::ReadCommitted {
+                offsets.end = transaction.pins.end(partition).unwrap_or(offsets.end);
+            }
+            target.offsets.push(offsets);
+        }
+        Ok(())
     }
 
     /// Checks that the records of a table without a key may be deleted.
@@ -230,13 +310,13 @@ impl Writing<'_> {
     async fn returning(mut self, returning: &Returning) -> Result<Rows, Error> {
         let statements = self.statements;
         let mut changes = self.transaction.changes();
-        let start = self.transaction.savepoint();
         self.run(&returning.write).await?;
+        let start = self.start_of_rows;
         for change in self.transaction.since(start) {
             changes.add(EXCLUDED, change);
         }
-        let (client, request) = changes.show(&self.client, &self.request);
-        let query = returning.query(statements.streams.lookup.as_ref())?;
+        let (client, request) = self.transaction.show(changes, &self.client, &self.request);
+        let query = returning.query(self.schemas.as_ref())?;
         let mut rows = statements
             .rows(&client, &request, &query, Destination::Client)
             .await?;
@@ -269,32 +349,44 @@ impl Writing<'_> {
     async fn target(&self, name: &str) -> Result<Target, Error> {
         let statements = self.statements;
         self.client.caller.require(Right::Write(name))?;
-        let mut target = Target {
-            topic: statements.changeable_topic(name)?,
-            has_key: statements.has_key(name),
-            offsets: Vec::new(),
-        };
+        let mut target = statements.target(name, &self.request.pending)?;
         if target.has_key {
-            self.note_offsets(&mut target).await?;
+            statements
+                .note_offsets(&mut target, self.transaction)
+                .await?;
             // Rows within these offsets can have a column that another node has just added.
             statements.other_nodes().catch_up().await;
         }
         Ok(target)
     }
 
-    async fn note_offsets(&self, target: &mut Target) -> Result<(), Error> {
-        let commits = &self.statements.commits;
-        for partition in target.topic.topic_partitions() {
-            let offsets = commits.settled(&target.topic.name, partition).await?;
-            target.offsets.push(offsets);
-        }
-        Ok(())
+    fn add(&mut self, change: Change) {
+        self.count += change.records.count;
+        self.transaction.push(change);
+    }
+
+    /// Fails if a row of `change` has the key of another row, unless `freed` has that key.
+    async fn check_new_keys(&self, change: &Change, freed: &KeySet) -> Result<(), Error> {
+        let earlier = self.transaction.all();
+        self.statements
+            .check_new_keys(&self.client.caller, change, earlier, freed)
+            .await
+    }
+
+    /// Lets the next queries read the records of a change as the table `"name$excluded"`.
+    fn show_excluded(&mut self, change: &Arc<Change>) {
+        let mut changes = self.transaction.changes();
+        changes.add(EXCLUDED, change);
+        (self.client, self.request) = self.transaction.show(changes, &self.client, &self.request);
     }
 
     async fn insert(&mut self, target: Target, insert: &Insert) -> Result<(), Error> {
+        target.check_columns(insert)?;
         let change = self.records(target, insert).await?;
-        self.count += change.records.count;
-        self.transaction.push(change);
+        if change.target.has_key {
+            self.check_new_keys(&change, &KeySet::default()).await?;
+        }
+        self.add(change);
         Ok(())
     }
 
@@ -308,7 +400,7 @@ impl Writing<'_> {
         let writer = RecordWriter::new(
             insert,
             &rows.schema,
-            statements.forms.lookup(),
+            self.schemas.as_ref(),
             &statements.forms,
         )?
         .with_time_zone(request.time_zone.clone());
@@ -341,53 +433,92 @@ impl Writing<'_> {
             });
         }
         let target = self.target(&modify.table).await?;
-        let insert = modify.to_insert(self.statements.streams.lookup.as_ref())?;
+        let insert = modify.to_insert(self.schemas.as_ref())?;
         let mut change = self.records(target, &insert).await?;
+        if modify.sets_key(self.schemas.as_ref()) && change.records.count > 0 {
+            return Box::pin(self.change_keys(modify, Arc::new(change))).await;
+        }
         change.deletes = deletes && change.records.count > 0;
-        self.count += change.records.count;
-        self.transaction.push(change);
+        self.add(change);
         Ok(())
+    }
+
+    /// Moves rows to the keys of their columns. `updated` has the new rows under their old keys.
+    async fn change_keys(&mut self, modify: &Modify, updated: Arc<Change>) -> Result<(), Error> {
+        let target = &updated.target;
+        self.show_excluded(&updated);
+        let insert = modify.with_new_keys(self.schemas.as_ref())?;
+        let moved = self.records(target.clone(), &insert).await?;
+        self.check_new_keys(&moved, &updated.records.keys).await?;
+        let tombstones = self.tombstones(&updated, &moved.records).await?;
+        let target = target.clone();
+        self.transaction.push(Change::appending(target, tombstones));
+        self.start_of_rows = self.transaction.savepoint();
+        self.add(moved);
+        Ok(())
+    }
+
+    /// Returns a tombstone for each key of `old` that `new` lacks.
+    async fn tombstones(&self, old: &Change, new: &Records) -> Result<Arc<Records>, Error> {
+        let statements = self.statements;
+        let topic = &old.target.topic;
+        let insert = Insert {
+            topic: topic.name.clone(),
+            columns: vec![KEY.to_owned()],
+            query: String::new(),
+        };
+        let schema = Arc::new(Schema::new(vec![Field::new(KEY, DataType::Binary, true)]));
+        let writer = RecordWriter::new(&insert, &schema, self.schemas.as_ref(), &statements.forms)?;
+        let options = (topic.partitions, &topic.configs);
+        let mut collector = statements
+            .memory
+            .collector(writer, options, new.usage.clone())?;
+        for batch in Vec::from_iter(old.records.batches.values().flatten()) {
+            let records = batch.load().await?;
+            let is_gone = |key: &&[u8]| new.keys.position(key).is_none();
+            let keys = Vec::from_iter(records.keys.iter().flatten().filter(is_gone));
+            let keys: ArrayRef = Arc::new(BinaryArray::from_vec(keys));
+            let rows = RecordBatch::try_new(schema.clone(), vec![keys]).map_err(internal)?;
+            collector.add(&self.client.caller, rows).await?;
+        }
+        collector.finish().await
     }
 
     async fn upsert(&mut self, upsert: &Upsert) -> Result<(), Error> {
-        let statements = self.statements;
-        let schemas = statements.streams.lookup.as_ref();
+        let schemas = self.schemas.clone();
         let target = self.target(&upsert.insert.topic).await?;
-        if !upsert.has_key(schemas)? {
+        if !upsert.has_key(schemas.as_ref())? {
             return self.insert(target, &upsert.insert).await;
         }
-        let changed_rows = upsert.changed_rows(schemas)?;
+        target.check_columns(&upsert.insert)?;
+        let changed_rows = upsert.changed_rows(schemas.as_ref())?;
         let proposed = Arc::new(self.records(target.clone(), &upsert.insert).await?);
-        let mut changes = self.transaction.changes();
-        changes.add(EXCLUDED, &proposed);
+        if let Some(position) = proposed
+            .records
+            .keys
+            .repeated()
+            .filter(|_| upsert.updates())
+        {
+            let key = proposed.records.key_at(position).await?;
+            return Err(SqlState::CardinalityViolation.error(format!(
+                "ON CONFLICT DO UPDATE command cannot affect row a second time: several rows have the key {}; give each key once",
+                String::from_utf8_lossy(&key)
+            )));
+        }
+        self.show_excluded(&proposed);
         self.proposed = Some(proposed.clone());
-        (self.client, self.request) = changes.show(&self.client, &self.request);
-        if let Some(query) = upsert.repeated_key().filter(|_| proposed.records.count > 1) {
-            self.refuse_repeated_key(&query).await?;
-        }
-        self.insert(target.clone(), &upsert.new_rows(schemas)?)
-            .await?;
+        let new_rows = upsert.new_rows(schemas.as_ref())?;
+        let change = self.records(target.clone(), &new_rows).await?;
+        self.add(change);
         if let Some(insert) = changed_rows {
-            self.insert(target, &insert).await?;
+            let change = self.records(target, &insert).await?;
+            self.add(change);
             // A row that another writer adds or deletes between the two queries is in both or none.
-            statements.commits.check(&Changes::of(&proposed)).await?;
-        }
-        Ok(())
-    }
-
-    async fn refuse_repeated_key(&self, query: &str) -> Result<(), Error> {
-        let rows = self
-            .statements
-            .rows(&self.client, &self.request, query, Destination::Topic);
-        let mut batches = rows.await?.batches;
-        while let Some(batch) = batches.try_next().await? {
-            if batch.num_rows() > 0 {
-                let key = array_value_to_string(batch.column(0), 0).unwrap_or_default();
-                let reason = format!(
-                    "ON CONFLICT DO UPDATE command cannot affect row a second time: several rows have the key {key}; give each key once"
-                );
-                return Err(Error::Invalid { reason });
-            }
+            let proposed = Changes::of(&proposed);
+            self.statements
+                .commits
+                .check(&proposed, BTreeMap::new())
+                .await?;
         }
         Ok(())
     }
@@ -402,22 +533,25 @@ impl Writing<'_> {
             "`millstream topic empty` deletes its records",
         )?;
         if target.has_key {
-            let schemas = statements.streams.lookup.as_ref();
-            let deletes = Modify::delete_all(name).to_insert(schemas)?;
+            let deletes = Modify::delete_all(name).to_insert(self.schemas.as_ref())?;
             let mut change = self.records(target, &deletes).await?;
             change.truncates = true;
             self.transaction.push(change);
             return Ok(());
         }
-        statements.check_truncation(&self.client.caller, &target.topic)?;
+        if !target.is_new {
+            statements.check_truncation(&self.client.caller, &target.topic)?;
+        }
         let config = TopicConfig::parse(&target.topic.configs);
         if config.is_ok_and(|config| config.lake_enable && config.lake_retention_ms != 0) {
             self.client.warnings.lock().insert(format!(
                 "the Iceberg table of {name:?} keeps the deleted rows as history, and other engines still see them; `millstream topic alter {name} --config lake.retention.ms=0` removes all rows that the log has deleted"
             ));
         }
-        self.note_offsets(&mut target).await?;
-        let records = statements.memory.no_records(self.transaction.usage())?;
+        statements
+            .note_offsets(&mut target, self.transaction)
+            .await?;
+        let records = Arc::new(statements.memory.no_records(self.transaction.usage())?);
         self.transaction.push(Change {
             target,
             records,
@@ -458,7 +592,10 @@ async fn in_insert_order(
     pairs.sort_by_key(|(place, _)| first_rows.get(&place.key).copied().unwrap_or(place.row));
     let order = Vec::from_iter(pairs.into_iter().map(|(_, row)| row));
     let sorted = interleave_record_batch(&Vec::from_iter(&batches), &order);
-    Ok(vec![sorted.map_err(|error| Error::Internal {
-        reason: error.to_string(),
-    })?])
+    Ok(vec![sorted.map_err(internal)?])
+}
+
+fn internal(error: ArrowError) -> Error {
+    let reason = error.to_string();
+    Error::Internal { reason }
 }

@@ -28,8 +28,10 @@ pub use both::calls::spool::Spool;
 pub use both::condition::{Condition, Matches};
 pub use both::counters::{LeftOut, Stats};
 pub use both::engine::{Engine, EngineConfig};
+pub use both::existing_keys::FoundKey;
 pub use both::limits::Limits;
 pub use both::log::decode as decode_fetched;
+pub use both::pending_tables::{NewTable, PendingTables, staging_topic};
 pub use both::query::{QueryStream, batch_bytes};
 pub use both::session::Purpose;
 pub use both::session::access::{Access, Right};
@@ -64,7 +66,9 @@ pub use both::view::follow::Follower;
 pub use both::view::health::OUT_OF_DATE;
 pub use both::view::spec::{OwnedSchema, StateSpec, ViewSpec};
 pub use millstream_schema::primary_key::primary_key;
-pub use millstream_sql_dialect::{Error, Listed, list_signatures, parse_instant, split_statements};
+pub use millstream_sql_dialect::{
+    Error, Listed, SqlState, list_signatures, parse_instant, split_statements,
+};
 pub use millstream_upgrade::Meaning;
 pub use node::distributed::{NodeStream, Nodes};
 pub use node::drop_statement::{drop_stream_name, drops_view};

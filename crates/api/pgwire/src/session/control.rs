@@ -105,19 +105,17 @@ impl Session<'_> {
     }
 
     fn set_modes(&mut self, modes: &Modes, is_default: bool) -> Result<(), Error> {
-        if modes.wants_snapshot {
-            self.writer.warn("the isolation level stays READ COMMITTED: every statement reads the newest records")?;
+        let read_only = modes
+            .is_read_only
+            .map(|is_on| if is_on { "on" } else { "off" });
+        let prefix = if is_default { "default_" } else { "" };
+        for (name, value) in [("isolation", modes.isolation), ("read_only", read_only)] {
+            if value.is_some() {
+                self.settings
+                    .set(&format!("{prefix}transaction_{name}"), value, false)?;
+            }
         }
-        let Some(is_read_only) = modes.is_read_only else {
-            return Ok(());
-        };
-        let name = if is_default {
-            "default_transaction_read_only"
-        } else {
-            "transaction_read_only"
-        };
-        self.settings
-            .set(name, Some(if is_read_only { "on" } else { "off" }), false)
+        Ok(())
     }
 }
 

@@ -4,6 +4,7 @@ use super::declared::{Declare, Fetch};
 use crate::catalog::quote_ident;
 use crate::copy::{self, Options, Transfer};
 use crate::error::Error;
+use crate::settings::ISOLATION_LEVELS;
 use millstream_sql::{Command, Returning, Words, Write, parameter_count};
 
 /// Objects of the `SHOW` statements that the engine answers.
@@ -86,8 +87,7 @@ pub(super) enum Control {
 #[derive(Default)]
 pub(super) struct Modes {
     pub(super) is_read_only: Option<bool>,
-    /// Set for isolation levels above READ COMMITTED.
-    pub(super) wants_snapshot: bool,
+    pub(super) isolation: Option<&'static str>,
 }
 
 impl Statement {
@@ -243,22 +243,18 @@ fn name(words: &mut Words<'_>) -> Result<String, Error> {
 }
 
 fn modes(words: &mut Words<'_>) -> Modes {
-    const WITHOUT_EFFECT: [&str; 6] = [
-        ",",
-        "ISOLATION LEVEL",
-        "READ COMMITTED",
-        "READ UNCOMMITTED",
-        "NOT DEFERRABLE",
-        "DEFERRABLE",
-    ];
+    const WITHOUT_EFFECT: [&str; 4] = [",", "ISOLATION LEVEL", "NOT DEFERRABLE", "DEFERRABLE"];
     let mut modes = Modes::default();
     loop {
         if words.skip_over("READ ONLY") {
             modes.is_read_only = Some(true);
         } else if words.skip_over("READ WRITE") {
             modes.is_read_only = Some(false);
-        } else if words.skip_over("SERIALIZABLE") || words.skip_over("REPEATABLE READ") {
-            modes.wants_snapshot = true;
+        } else if let Some((level, _)) = ISOLATION_LEVELS
+            .into_iter()
+            .find(|(level, _)| words.skip_over(level))
+        {
+            modes.isolation = Some(level);
         } else if !WITHOUT_EFFECT.iter().any(|phrase| words.skip_over(phrase)) {
             return modes;
         }

@@ -4,7 +4,7 @@
 use super::Session;
 use crate::error::{Error, code};
 use millstream_sql::{Command, Outcome, Request};
-use millstream_statements::Transaction;
+use millstream_statements::{Isolation, Load, Transaction};
 use pgwire::messages::response::{CommandComplete, TransactionStatus};
 
 const SAVEPOINTS_MAX: usize = 10_000;
@@ -18,12 +18,24 @@ impl Session<'_> {
         if !self.changes.is_empty() && Command::parse(&request.sql)? == Command::CreateStream {
             self.commit_implicit().await?;
         }
-        // The engine can repeat a statement after a conflict only if it is the whole transaction.
-        let is_alone = self.transaction == TransactionStatus::Idle
-            && self.changes.is_empty()
-            && self.is_last();
-        let transaction = (!is_alone).then_some(&mut self.changes);
+        self.changes.isolation = self.settings.isolation();
+        let transaction = (!self.is_alone()).then_some(&mut self.changes);
         Ok(self.connection.execute(request, transaction).await?)
+    }
+
+    /// Adds the rows of `COPY` to the current transaction, and returns their number.
+    pub(super) async fn finish_load(&mut self, load: Load) -> Result<usize, Error> {
+        self.changes.isolation = self.settings.isolation();
+        let transaction = (!self.is_alone()).then_some(&mut self.changes);
+        Ok(self.connection.finish_load(load, transaction).await?)
+    }
+
+    /// Returns whether the engine may run the statement by itself, and repeat it after a conflict.
+    fn is_alone(&self) -> bool {
+        self.transaction == TransactionStatus::Idle
+            && self.changes.is_empty()
+            && self.changes.isolation == Isolation::ReadCommitted
+            && self.is_last()
     }
 
     /// Sends the tag of a statement. The last one of an implicit transaction commits first, so that
@@ -139,7 +151,7 @@ impl Session<'_> {
     fn warn_of_lasting_effects(&mut self) -> Result<(), Error> {
         if self.changes.has_lasting_effects() {
             self.writer
-                .warn("CREATE, ALTER and DROP since BEGIN stay, because each commits by itself")?;
+                .warn("CREATE, ALTER and the DROP of a view, stream or function stay, because each commits by itself")?;
         }
         Ok(())
     }

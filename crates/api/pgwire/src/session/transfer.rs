@@ -102,7 +102,7 @@ impl Session<'_> {
             Message::CopyDone(_) => {
                 let rows = upload.decoder.finish()?;
                 upload.add(&rows, &zone).await?;
-                let count = upload.load.finish(&mut self.changes);
+                let count = self.finish_load(upload.load).await?;
                 self.complete(format!("COPY {count}")).await?;
                 if self.script.is_none() {
                     return Ok(());

@@ -122,6 +122,9 @@ impl IndexedTable {
         context: &Context,
         selection: Selection,
     ) -> Result<Option<Pages>, Error> {
+        if context.log.is_uncommitted(self.topic.id) {
+            return Ok(None);
+        }
         let mut request = Request {
             topic: self.topic.clone(),
             shape: self.shape.clone(),
@@ -134,6 +137,7 @@ impl IndexedTable {
             request.bounds.push(context.log.bounds(partition).await?);
             request.tails.extend(context.log.tail(partition));
         }
+        let ends = Vec::from_iter(request.bounds.iter().map(|one| one.high_watermark));
         let views = &context.materialized;
         let transaction = context
             .log
@@ -149,6 +153,8 @@ impl IndexedTable {
                     .await?
             }
         };
+        // The index of a view answers with newer rows if it no longer has those of these offsets.
+        let pages = pages.filter(|pages| !context.log.is_repeatable() || pages.first.ends == ends);
         Ok(pages.inspect(|pages| context.counters.add_read(pages.first.bytes_read)))
     }
 }

@@ -81,7 +81,8 @@ impl StatementKey {
     pub(crate) fn of(request: &Request) -> Option<Self> {
         let is_read = matches!(request.purpose, crate::Purpose::Read)
             && !request.is_stored
-            && request.target.is_none();
+            && request.target.is_none()
+            && request.pending.0.is_empty();
         (is_read && !request.parameters.is_empty() && request.sql.len() <= TEXT_BYTES_MAX).then(
             || Self {
                 sql: request.sql.clone(),

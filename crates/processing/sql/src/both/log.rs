@@ -1,16 +1,17 @@
 //! Access of queries to the log and the system tables.
 
+mod pins;
 pub(crate) mod whole_commits;
 
-use crate::both::uncommitted::Overlay;
+use crate::both::uncommitted::{EXCLUDED, Overlay};
 use crate::both::view::stored::MaterializedViews;
 use crate::worker::view::verify_batch::SeenRecords;
-use crate::{Access, Error, Right, SystemTable, SystemTables};
+use crate::{Access, Error, PendingTables, Right, SystemTable, SystemTables};
 use async_trait::async_trait;
 use millstream_record::{Columns, Limits, split};
 use millstream_runtime::{Claimant, Compute};
 use millstream_task::{Bounds, Error as TaskError, Fetched, TopicView, Topics};
-use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
 use serde_json::{Map, Value};
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
@@ -28,6 +29,8 @@ pub(crate) struct Log {
     bounds: Arc<Mutex<HashMap<TopicPartition, Bounds>>>,
     /// Changes of the query's transaction, which only the scans of topics see.
     pub(crate) uncommitted: Option<Arc<Overlay>>,
+    /// Tables that the query's transaction has dropped or replaced.
+    pub(crate) pending: Arc<PendingTables>,
     /// Topics whose scans fail at a repeat, because the query stands in for a view that skips it.
     pub(crate) event_inputs: Arc<[String]>,
     /// Set if the query checks a view, and so reads only the records that the view has processed.
@@ -49,6 +52,7 @@ impl Log {
             compute,
             bounds: Arc::default(),
             uncommitted: None,
+            pending: Arc::default(),
             event_inputs: Arc::default(),
             seen: None,
             access: None,
@@ -91,9 +95,21 @@ impl Log {
 
     /// Refuses a plan with a topic that has only a part of its corrected records.
     pub(crate) fn require_not_replaced(&self) -> Result<(), Error> {
-        let names = self.referenced.lock().clone();
-        let mut topics = names.iter().filter_map(|name| self.topics.topic(name));
-        Ok(topics.try_for_each(|topic| topic.check_not_replaced())?)
+        let topics = self.referenced_topics();
+        Ok(topics.iter().try_for_each(TopicView::check_not_replaced)?)
+    }
+
+    /// Returns the topics in the log that the plan has named so far.
+    fn referenced_topics(&self) -> Vec<TopicView> {
+        let mut names = self.referenced.lock().clone();
+        names.retain(|name| !self.pending.0.contains_key(name));
+        let topics = names.iter().filter_map(|name| self.topics.topic(name));
+        topics.collect()
+    }
+
+    /// Returns whether only the query's transaction has records under this id.
+    pub(crate) fn is_uncommitted(&self, topic: TopicId) -> bool {
+        topic == EXCLUDED || self.pending.is_new(topic)
     }
 
     pub(crate) fn claimant(&self) -> Option<Claimant> {
@@ -102,8 +118,8 @@ impl Log {
 
     pub(crate) fn topic(&self, name: &str) -> Option<TopicView> {
         let topic = self
-            .topics
-            .topic(name)
+            .pending
+            .topic(name, self.topics.as_ref())
             .filter(|topic| self.reveals(&topic.name))?;
         self.referenced.lock().insert(topic.name.clone());
         Some(topic)
@@ -120,19 +136,30 @@ impl Log {
     }
 
     /// Returns the id of a topic, also of one that the caller may not see.
-    pub(crate) fn topic_id(&self, name: &str) -> Option<millstream_types::TopicId> {
+    pub(crate) fn topic_id(&self, name: &str) -> Option<TopicId> {
         self.topics.topic(name).map(|topic| topic.id)
     }
 
     pub(crate) fn topics(&self) -> Vec<TopicView> {
-        self.topics
-            .topics()
-            .into_iter()
-            .filter(|topic| self.is_visible(topic))
-            .collect()
+        let mut topics = self.topics.topics();
+        if !self.pending.0.is_empty() {
+            topics.retain(|topic| !self.pending.0.contains_key(&topic.name));
+            topics.extend(self.pending.new_tables().map(|table| table.topic.clone()));
+            topics.sort_by(|one, other| one.name.cmp(&other.name));
+        }
+        topics.retain(|topic| self.is_visible(topic));
+        topics
     }
 
     pub(crate) async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
+        if self.is_uncommitted(partition.topic) {
+            return Ok(Bounds {
+                beginning: Offset::ZERO,
+                log_start: Offset::ZERO,
+                high_watermark: Offset::ZERO,
+                leader_epoch: LeaderEpoch::NONE,
+            });
+        }
         // The planner plans several scans at once, so the lock is held until the bounds are known.
         let mut known = self.bounds.lock().await;
         if let Some(bounds) = known.get(&partition) {
@@ -157,9 +184,7 @@ impl Log {
         &self,
         views: &MaterializedViews,
     ) -> Result<(), Error> {
-        let names = self.referenced.lock().clone();
-        let topics = names.iter().filter_map(|name| self.topics.topic(name));
-        let topics = Vec::from_iter(topics);
+        let topics = self.referenced_topics();
         let may_be_keyless =
             |topic: &TopicView| !topic.is_compacted() && may_be_captured(&topic.name);
         let partitions = Vec::from_iter(topics.iter().flat_map(|topic| topic.topic_partitions()));
@@ -213,6 +238,9 @@ impl Log {
 
     /// Returns the offset below which compaction has left only the last record of each key.
     pub(crate) async fn cleaned_to(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        if self.is_uncommitted(partition.topic) {
+            return Ok(Offset::ZERO);
+        }
         let topics = self.topics.clone();
         let compaction = self.run(async move { topics.compaction(partition).await });
         Ok(compaction

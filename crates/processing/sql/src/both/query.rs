@@ -63,9 +63,12 @@ impl Context {
             self.log.require_not_replaced()?;
         }
         self.log.end_between_transactions(views).await?;
-        let warning = self.log.end_between_commits(views.clock.clone()).await?;
-        self.counters.warn(Vec::from_iter(warning));
-        Ok(())
+        let time_max = self.limits.time_max;
+        self.log
+            .end_between_commits(views.clock.clone(), time_max)
+            .await?;
+        // The future of a view's health is large, and most queries do not need it.
+        Box::pin(self.pin_bounds()).await
     }
 
     /// Refuses a table that has no stream of changes.

@@ -23,7 +23,7 @@ use crate::both::calls::statement::Call;
 use crate::both::query::Context;
 use crate::both::uncommitted::Overlay;
 use crate::worker::planner::Planner;
-use crate::{Engine, Error, Follower, QueryStream, StreamSpec, Tail, Uncommitted};
+use crate::{Engine, Error, Follower, PendingTables, QueryStream, StreamSpec, Tail, Uncommitted};
 use access::{Access, Right, VisibleRows};
 use arrow::datatypes::{Field, SchemaRef};
 use command::{Command, CreateView, Insert, Write};
@@ -54,6 +54,10 @@ pub struct Request {
     pub target: Option<InsertTarget>,
     /// Partitions for which [`Session::uncommitted`] has changes.
     pub tails: Vec<Tail>,
+    /// Tables that the statement's transaction has dropped or replaced.
+    pub pending: PendingTables,
+    /// Set if the query reads up to the offsets of [`Uncommitted::pin`].
+    pub is_repeatable: bool,
     /// Queries that take the place of views in `CREATE MATERIALIZED VIEW`, by name.
     pub inlined: std::collections::BTreeMap<String, String>,
     #[serde(skip)]
@@ -104,7 +108,8 @@ impl Session {
         if let Command::Write(Write::Returning(returning)) = Command::parse(&request.sql)? {
             self.access
                 .require(Right::Write, returning.write.table().unwrap_or_default())?;
-            request.sql = returning.query(self.engine.schemas().as_ref())?;
+            let schemas = request.pending.schemas(self.engine.schemas());
+            request.sql = returning.query(schemas.as_ref())?;
         }
         Ok(self.start(request, Goal::Columns).await?.schema())
     }
@@ -115,11 +120,12 @@ impl Session {
     /// # Errors
     /// The engine cannot plan now. The errors of the statement itself are reported when it runs.
     pub async fn parameter_types(&self, mut request: Request) -> Result<Vec<Field>, Error> {
+        let schemas = request.pending.schemas(self.engine.schemas());
         let mut update = None;
         let mut returned = None;
         let mut command = Command::parse(&request.sql)?;
         if let Command::Write(Write::Returning(returning)) = command {
-            returned = returning.query(self.engine.schemas().as_ref()).ok();
+            returned = returning.query(schemas.as_ref()).ok();
             request.sql = returning.statement;
             command = Command::Write(returning.write);
         }
@@ -129,10 +135,7 @@ impl Session {
                 Some(insert)
             }
             Command::Write(Write::Upsert(upsert)) if self.engine.workers().is_none() => {
-                update = upsert
-                    .changed_rows(self.engine.schemas().as_ref())
-                    .ok()
-                    .flatten();
+                update = upsert.changed_rows(schemas.as_ref()).ok().flatten();
                 Some(upsert.insert)
             }
             Command::Write(Write::Modify(erasure)) if erasure.erased_topic().is_some() => {
@@ -142,7 +145,7 @@ impl Session {
             Command::Write(Write::Modify(modify))
                 if self.access.may(Right::Write, &modify.table) =>
             {
-                modify.to_insert(self.engine.schemas().as_ref()).ok()
+                modify.to_insert(schemas.as_ref()).ok()
             }
             _ => None,
         };
@@ -207,7 +210,7 @@ impl Session {
         }
         let mut semantics = request.semantics();
         semantics.meaning = (self.engine.kept_meaning(&request.sql)).unwrap_or(semantics.meaning);
-        let context = self.context_in(semantics, &[]);
+        let context = self.context_in(semantics, &Request::default());
         context.bindings.queries.lock().clone_from(&request.inlined);
         let spec = self
             .engine
@@ -263,7 +266,7 @@ impl Session {
         goal: Goal,
     ) -> BoxFuture<'_, Result<QueryStream, Error>> {
         Box::pin(async move {
-            let context = self.context_in(request.semantics(), &request.tails);
+            let context = self.context_in(request.semantics(), &request);
             let admission = if lists_queries(&request.sql) {
                 &self.engine.listings
             } else {
@@ -284,13 +287,16 @@ impl Session {
     /// Creates the context of one query, without the topics and system rows that the caller may not
     /// see.
     pub(crate) fn context(&self) -> Arc<Context> {
-        self.context_in(Semantics::default(), &[])
+        self.context_in(Semantics::default(), &Request::default())
     }
 
-    fn context_in(&self, semantics: Semantics, tails: &[Tail]) -> Arc<Context> {
+    /// Like [`Self::context`], in the transaction of a request.
+    pub(crate) fn context_in(&self, semantics: Semantics, request: &Request) -> Arc<Context> {
         let mut context = self.engine.unshared_context();
         context.semantics = semantics;
-        context.log.uncommitted = Overlay::of(tails, self.uncommitted.as_ref());
+        context.log.uncommitted = Overlay::of(request, self.uncommitted.as_ref());
+        context.log.pending = Arc::new(request.pending.clone());
+        context.schemas = request.pending.schemas(context.schemas);
         context.log.restrict(self.access.clone());
         context.files = self.engine.files(Some(self.access.clone()));
         context.functions.access = Some(self.access.clone());

@@ -1,8 +1,8 @@
 //! Rows that the transaction of a query has not committed yet. The query reads them as records
 //! after the end of their partitions.
 
-use crate::Error;
 use crate::both::log::Log;
+use crate::{Error, Request};
 use async_trait::async_trait;
 use millstream_record::{Batch, BatchBuilder, Codec, Columns, split};
 use millstream_task::{Bounds, Fetched};
@@ -22,6 +22,15 @@ pub trait Uncommitted: Send + Sync + 'static {
     /// `skipped` of them. The size of a result is limited, so the caller repeats the call for the
     /// rest.
     async fn records(&self, partition: TopicPartition, skipped: usize) -> Result<Columns, Error>;
+
+    /// Returns the bounds that these partitions had at their first call, in the same order. A
+    /// transaction without repeatable reads keeps the default.
+    async fn pin(
+        &self,
+        present: Vec<(TopicPartition, Bounds)>,
+    ) -> Result<Vec<(TopicPartition, Bounds)>, Error> {
+        Ok(present)
+    }
 }
 
 /// Effect of an open transaction on one partition.
@@ -38,14 +47,24 @@ pub struct Tail {
 pub(crate) struct Overlay {
     tails: HashMap<TopicPartition, Tail>,
     pub(crate) source: Arc<dyn Uncommitted>,
+    pub(crate) is_repeatable: bool,
 }
 
 impl Overlay {
-    /// Returns `None` for a transaction without changes.
-    pub(crate) fn of(tails: &[Tail], source: Option<&Arc<dyn Uncommitted>>) -> Option<Arc<Self>> {
-        let source = source.filter(|_| !tails.is_empty())?.clone();
-        let tails = tails.iter().map(|tail| (tail.partition, *tail)).collect();
-        Some(Arc::new(Self { tails, source }))
+    /// Returns `None` if the transaction makes no difference to the query.
+    pub(crate) fn of(
+        request: &Request,
+        source: Option<&Arc<dyn Uncommitted>>,
+    ) -> Option<Arc<Self>> {
+        if request.tails.is_empty() && request.pending.0.is_empty() && !request.is_repeatable {
+            return None;
+        }
+        let tails = request.tails.iter().map(|tail| (tail.partition, *tail));
+        Some(Arc::new(Self {
+            tails: tails.collect(),
+            source: source?.clone(),
+            is_repeatable: request.is_repeatable,
+        }))
     }
 }
 
@@ -56,7 +75,7 @@ impl Log {
 
     /// Like [`Self::bounds`], with the uncommitted records.
     pub(crate) async fn visible_bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
-        let mut bounds = self.committed_bounds(partition).await?;
+        let mut bounds = self.bounds(partition).await?;
         if let Some(tail) = self.tail(partition) {
             bounds.log_start = bounds.log_start.max(tail.start).min(bounds.high_watermark);
             bounds.high_watermark.0 += tail.records as i64;
@@ -75,7 +94,7 @@ impl Log {
             return self.read(partition, from, bytes_max).await;
         };
         let mut bounds = self.visible_bounds(partition).await?;
-        let end = self.committed_bounds(partition).await?.high_watermark;
+        let end = self.bounds(partition).await?.high_watermark;
         let mut batches = Vec::new();
         if from < end {
             let fetched = self.read(partition, from, bytes_max).await?;
@@ -97,18 +116,6 @@ impl Log {
         Ok(Fetched {
             batches: batches.into_iter().map(Batch::into_bytes).collect(),
             bounds,
-        })
-    }
-
-    async fn committed_bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
-        if partition.topic != EXCLUDED {
-            return self.bounds(partition).await;
-        }
-        Ok(Bounds {
-            beginning: Offset::ZERO,
-            log_start: Offset::ZERO,
-            high_watermark: Offset::ZERO,
-            leader_epoch: LeaderEpoch::NONE,
         })
     }
 }

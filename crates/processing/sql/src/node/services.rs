@@ -11,7 +11,7 @@ use crate::both::calls::protocol::{Lookup, Read};
 use crate::both::index::waiter::Waiter;
 use crate::both::query::Context;
 use crate::node::pool::guard_disk;
-use crate::{Engine, Error, Right, Session};
+use crate::{Engine, Error, Right, Session, Uncommitted};
 use futures::TryStreamExt;
 use millstream_runtime::Tasks;
 use millstream_task::Error as TaskError;
@@ -79,6 +79,10 @@ impl Services {
             }
             "index rows" => self.index_rows(request, channel).await,
             "uncommitted" => self.uncommitted(request, channel).await,
+            "pin" => {
+                let pinned = self.transaction()?.pin(request.head()?).await?;
+                channel.send(Message::new(&pinned)).await
+            }
             "guest" => guest::serve(&self.engine, self.session.as_ref(), request, channel).await,
             "placement" => {
                 crate::node::distributed::serve_placement(&self.engine, request, channel).await
@@ -158,12 +162,15 @@ impl Services {
         }
     }
 
-    async fn uncommitted(&self, request: Message, channel: &Channel) -> Result<(), Error> {
-        let (partition, skipped) = request.head()?;
+    fn transaction(&self) -> Result<&Arc<dyn Uncommitted>, Error> {
         let session = self.session.as_ref();
         let source = session.and_then(|session| session.uncommitted.as_ref());
-        let source = source.ok_or_else(|| malformed("the query has no transaction"))?;
-        let records = source.records(partition, skipped).await?;
+        source.ok_or_else(|| malformed("the query has no transaction"))
+    }
+
+    async fn uncommitted(&self, request: Message, channel: &Channel) -> Result<(), Error> {
+        let (partition, skipped) = request.head()?;
+        let records = self.transaction()?.records(partition, skipped).await?;
         channel
             .send(Message::default().with([encode_columns(&records)]))
             .await

@@ -193,7 +193,8 @@ impl Planner {
             if let Some(frontend) = &request.frontend {
                 // The frontend gets a separate context, because it only describes topics and must
                 // not need the right to read them.
-                let relations = Relations(Self::new(self.session.clone(), self.session.context()));
+                let context = self.session.context_in(Default::default(), request);
+                let relations = Relations(Self::new(self.session.clone(), context));
                 frontend.prepare(sql, state, &relations).await?;
             }
             if matches!(sql, Sql::ExplainTable { .. } | Sql::ShowColumns { .. }) {

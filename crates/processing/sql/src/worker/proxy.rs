@@ -361,6 +361,13 @@ impl Uncommitted for Proxy {
         let request = Message::new(&(partition, skipped));
         decode_columns(self.link.call("uncommitted", request).await?.into_part()?)
     }
+
+    async fn pin(
+        &self,
+        present: Vec<(TopicPartition, Bounds)>,
+    ) -> Result<Vec<(TopicPartition, Bounds)>, Error> {
+        self.link.call("pin", Message::new(&present)).await?.head()
+    }
 }
 
 impl SavedViews for Proxy {

@@ -5,7 +5,7 @@
 use super::message::Message;
 use super::protocol::{Lookup, Read};
 use crate::both::view::health::OnPartial;
-use crate::{InsertTarget, Request, Right, Session, is_sql_table};
+use crate::{InsertTarget, Request, Right, Session, is_sql_table, staging_topic};
 use bytes::Bytes;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use futures::FutureExt;
@@ -69,6 +69,8 @@ pub(crate) fn expected_answers(session: &Session, request: &Request) -> Vec<Byte
         let is_readable = session.access.may(Right::Read, &name);
         lookups.extend(is_readable.then(|| Lookup::Require(Right::Read, name.clone())));
         readable.extend(is_readable.then(|| name.clone()));
+        let table = session.engine.topics().topic(&name).filter(is_sql_table);
+        lookups.extend(table.map(|table| Lookup::Topic(staging_topic(table.id))));
         lookups.extend(of_table(session, name, is_readable));
     }
     if let Some(InsertTarget { topic, .. }) = &request.target {
@@ -103,7 +105,7 @@ fn offsets(session: &Session, names: &[String]) -> Vec<Bytes> {
             if let Some(Ok(health)) = context.view_health(&topic, OnPartial::Wait).now_or_never() {
                 parts.extend([Message::new(&topic).json, Message::new(&health).json]);
             }
-        } else if is_sql_table(&topic) {
+        } else if is_sql_table(&topic) && topics.topic(&staging_topic(topic.id)).is_none() {
             for partition in topic.topic_partitions() {
                 if let Some(Ok(bounds)) = topics.bounds(partition).now_or_never() {
                     let question = Message::new(&Read::Bounds(partition));

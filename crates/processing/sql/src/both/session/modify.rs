@@ -5,6 +5,7 @@ use super::command::Insert;
 use super::records;
 use super::words::{Words, quoted, topic_of};
 use crate::Error;
+use crate::both::uncommitted::EXCLUDED_SUFFIX;
 use crate::worker::files::lake_table::HISTORY_SUFFIX;
 use millstream_schema::SchemaLookup;
 use millstream_schema::layout::{KEY, QUARANTINE_SUFFIX};
@@ -105,6 +106,24 @@ impl Modify {
         }
     }
 
+    /// Returns the `INSERT` that gives the rows of `"table$excluded"` the keys of their columns.
+    ///
+    /// # Errors
+    /// The schema of the table is not usable.
+    pub fn with_new_keys(&self, schemas: &dyn SchemaLookup) -> Result<Insert, Error> {
+        let mut insert = Insert {
+            topic: self.table.clone(),
+            columns: Vec::new(),
+            query: String::new(),
+        };
+        let fields = records::target_columns(&insert, schemas)?;
+        insert.columns = fields.iter().map(|field| field.name().clone()).collect();
+        let names = Vec::from_iter(insert.columns.iter().map(|name| quoted(name)));
+        let rows = quoted(&format!("{}{EXCLUDED_SUFFIX}", self.table));
+        insert.query = format!("SELECT {} FROM {rows}", names.join(", "));
+        Ok(insert)
+    }
+
     /// Returns the topic from whose Iceberg table this statement erases rows.
     #[must_use]
     pub fn erased_topic(&self) -> Option<&str> {
@@ -122,10 +141,18 @@ impl Modify {
         format!("SELECT _partition, _offset FROM {source} WHERE ({condition}\n)")
     }
 
-    /// Returns the `INSERT` with the same effect.
+    /// Returns whether the statement sets a column of the primary key.
+    #[must_use]
+    pub fn sets_key(&self, schemas: &dyn SchemaLookup) -> bool {
+        let key = primary_key(&self.table, schemas);
+        self.assignments.iter().any(|(name, _)| key.contains(name))
+    }
+
+    /// Returns the `INSERT` with the same effect. Each row keeps its record key, also if the
+    /// statement [sets the key](Self::sets_key).
     ///
     /// # Errors
-    /// The table has no primary key, or the statement sets a column that cannot change.
+    /// The table has no primary key, or the statement sets an unknown column.
     pub fn to_insert(&self, schemas: &dyn SchemaLookup) -> Result<Insert, Error> {
         let key = primary_key(&self.table, schemas);
         if key.is_empty() {
@@ -150,9 +177,7 @@ impl Modify {
         let mut values = Vec::new();
         let fields = records::target_columns(&insert, schemas)?;
         for field in fields.iter().filter(|_| !self.assignments.is_empty()) {
-            let assigned = unused
-                .iter()
-                .position(|(name, _)| name == field.name() && !key.contains(name));
+            let assigned = unused.iter().position(|(name, _)| name == field.name());
             let name = quoted(field.name());
             values.push(match assigned {
                 // The line break ends a comment.
@@ -163,7 +188,7 @@ impl Modify {
         }
         if let Some((name, _)) = unused.first() {
             let reason = format!(
-                "UPDATE can't set {name:?}: expected a column of {:?} outside of its primary key, at most once; to change a key, use INSERT and DELETE",
+                "UPDATE can't set {name:?}: expected a column of {:?}, at most once",
                 self.table
             );
             return Err(Error::Invalid { reason });

@@ -72,23 +72,16 @@ impl Upsert {
                 "ON CONFLICT must name the primary key of {table:?}; write ON CONFLICT ({})",
                 key.join(", ")
             )
-        } else if !key.is_empty() && self.insert.columns.iter().any(|name| name == KEY) {
-            format!(
-                "ON CONFLICT takes {KEY} from the primary key of {table:?}; leave that column out"
-            )
         } else {
             return Ok(!key.is_empty());
         };
         Err(Error::Invalid { reason })
     }
 
-    /// Returns a query for a key that `DO UPDATE` would change twice.
+    /// Returns whether the statement has `DO UPDATE`.
     #[must_use]
-    pub fn repeated_key(&self) -> Option<String> {
-        self.update.as_ref().map(|_| {
-            let excluded = self.excluded();
-            format!("SELECT {KEY} FROM {excluded} GROUP BY {KEY} HAVING count(*) > 1 LIMIT 1")
-        })
+    pub const fn updates(&self) -> bool {
+        self.update.is_some()
     }
 
     /// Returns the `INSERT` of the first proposed row of each key that the table lacks.
@@ -127,7 +120,7 @@ impl Upsert {
     /// Returns the `INSERT` of the rows that `DO UPDATE` changes.
     ///
     /// # Errors
-    /// As for [`Modify::to_insert`].
+    /// It changes the key, or as for [`Modify::to_insert`].
     pub fn changed_rows(&self, schemas: &dyn SchemaLookup) -> Result<Option<Insert>, Error> {
         let Some(mut update) = self.update.clone() else {
             return Ok(None);
@@ -139,6 +132,13 @@ impl Upsert {
             .retain(|(name, value)| !key.contains(name) || !is_excluded(value, name));
         if update.assignments.is_empty() {
             return Ok(None);
+        }
+        if update.sets_key(schemas) {
+            let reason = format!(
+                "ON CONFLICT DO UPDATE can't change the primary key of {:?}; use UPDATE",
+                update.table
+            );
+            return Err(Error::Invalid { reason });
         }
         update.source = format!(
             "{} JOIN {} AS excluded ON excluded.{KEY} = {}.{KEY}",

@@ -154,7 +154,7 @@ impl TableProvider for ViewTable {
             };
             return records.scan(state, Some(&projection), &[], limit).await;
         }
-        let on_partial = if Substitute::is_possible(&self.spec) {
+        let on_partial = if Substitute::is_possible(&self.spec) && !context.log.is_repeatable() {
             OnPartial::RunQuery
         } else {
             OnPartial::Wait
@@ -175,7 +175,13 @@ impl TableProvider for ViewTable {
         let Some(table) = self.indexed() else {
             return self.table.scan(state, Some(&projection), &[], limit).await;
         };
-        let scan = IndexScan::new(table, context.clone(), projection, None).await?;
+        let mut fallback = None;
+        if context.log.is_repeatable() {
+            let table = TopicTable::clone(&self.table);
+            let records = LatestTable { table };
+            fallback = Some(records.scan(state, Some(&projection), &[], None).await?);
+        }
+        let scan = IndexScan::new(table, context.clone(), projection, fallback).await?;
         scan.plan(state, filters)
     }
 }

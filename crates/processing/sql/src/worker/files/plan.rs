@@ -8,7 +8,6 @@ use super::prune::Filter;
 use super::url_table::UrlTable;
 use crate::both::query::Context;
 use crate::both::topic::table::TopicTable;
-use crate::both::uncommitted::EXCLUDED;
 use crate::worker::topic::exec::TopicExec;
 use crate::worker::topic::optimizer_rules::KeepSorts;
 use arrow::datatypes::SchemaRef;
@@ -44,7 +43,7 @@ pub(crate) fn with_tables(plan: LogicalPlan) -> Result<LogicalPlan> {
             if let Some(table) = provider.downcast_ref::<TopicTable>()
                 && (table.layout.rows == Rows::Quarantined || !table.layout.has_added_value())
                 && !table.layout.has_operation()
-                && table.topic.id != EXCLUDED
+                && !table.context.log.is_uncommitted(table.topic.id)
                 && has_table(&table.topic).is_some_and(|is_on| is_on || is_kept_quarantine(table))
             {
                 let key = (table.topic.id, table.layout.schema.clone());

@@ -36,7 +36,7 @@ pub(crate) struct IndexScan {
     context: Arc<Context>,
     projection: Vec<usize>,
     properties: Arc<PlanProperties>,
-    /// Reads the topic instead. A view has no such plan.
+    /// Reads the topic instead. A view has such a plan only for a repeatable read.
     fallback: Option<Plan>,
     /// Number of offsets in the topic.
     pub(crate) offsets: i64,
