@@ -175,13 +175,13 @@ impl Streams {
     ) -> Result<Created, TaskError> {
         let key = StreamSpec::key(&spec.name);
         let is_changed =
-            old.is_some_and(|old| old.output == spec.output && old.query != spec.query);
-        let stale = (is_changed && self.host.keeps_key(&key)).then(|| format!(
-            "rows keep the results of the earlier query until they change; `millstream reprocess stream/{}` computes all again",
-            key.name
-        ));
+            old.is_some_and(|old| old.output != spec.output || old.query != spec.query);
         let created = self.deploy(&client.caller, spec, rollout).await?;
         self.host.declare_output(&key).await;
+        let stale = (is_changed && self.host.keeps_key(&key)).then(|| format!(
+            "it continues at its offsets, so a row gets its new result only when it changes; `millstream reprocess stream/{}` computes all rows again",
+            key.name
+        ));
         let events = self.host.events_warning(&key);
         client.warnings.lock().extend(events.or(stale));
         Ok(created)
