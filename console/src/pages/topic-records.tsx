@@ -65,7 +65,7 @@ function Histogram({
   const [error, setError] = useState<unknown>()
   useEffect(() => {
     const stop = new AbortController()
-    const table = identifier(`${topic}$changes`)
+    const table = identifier(topic)
     const condition = where ? ` WHERE ${where}` : ''
     const load = async () => {
       const range = (
@@ -346,7 +346,7 @@ function useColumns(topic: string, records: Record_[] | undefined) {
   return { fields: view === 'text' ? [] : names.filter(isShown), chooser }
 }
 
-export function Records({ topic, partitions }: { topic: string; partitions: number }) {
+export function Records({ topic, partitions, isTable }: { topic: string; partitions: number; isTable: boolean }) {
   const [input, setInput] = useQuery('where')
   const { where, text } = parseFilter(input)
   const [key, setKey] = useQuery('key')
@@ -488,7 +488,9 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
           </Button>
         )}
       </Group>
-      {chart && !text && !isBadFilter && <Histogram topic={topic} where={where} onRange={setRange} />}
+      {chart && !text && !isBadFilter && (
+        <Histogram topic={isTable ? `${topic}$changes` : topic} where={where} onRange={setRange} />
+      )}
       {(since || until) && (
         <Group px="sm" pb="xs">
           <Badge

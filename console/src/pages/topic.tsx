@@ -433,7 +433,12 @@ export default function Topic({ name }: { name: string }) {
           <Tabs.Tab value="options">Options</Tabs.Tab>
         </Tabs.List>
         <Tabs.Panel value="records">
-          <Records key={emptiedAt} topic={name} partitions={data?.partitions ?? 1} />
+          <Records
+            key={emptiedAt}
+            topic={name}
+            partitions={data?.partitions ?? 1}
+            isTable={!!data?.options.find((one) => one.name === 'primary.key')?.value}
+          />
         </Tabs.Panel>
         <Tabs.Panel value="readers">
           <Readers topic={name} />

@@ -147,11 +147,7 @@ impl RecordWriter {
             targets,
             form,
             binary_id,
-            primary_key: if insert.columns.iter().any(|column| column == KEY) {
-                Vec::new()
-            } else {
-                primary_key(&insert.topic, schemas)
-            },
+            primary_key: primary_key(&insert.topic, schemas),
             key_partitions: key_partitions(&insert.topic, schemas),
             time_zone: None,
         })
@@ -197,7 +193,7 @@ impl RecordWriter {
     pub(crate) fn keys(&self, batch: &RecordBatch) -> Vec<Result<Option<Vec<u8>>, Error>> {
         let rows = 0..batch.num_rows();
         match self.parts(batch) {
-            Ok(parts) => rows.map(|row| self.key(&parts.fields, row)).collect(),
+            Ok(parts) => rows.map(|row| self.key(&parts, row)).collect(),
             Err(error) if rows.len() == 1 => vec![Err(error)],
             Err(_) => rows
                 .flat_map(|row| self.keys(&batch.slice(row, 1)))
@@ -236,7 +232,7 @@ impl RecordWriter {
             let headers = headers
                 .iter()
                 .map(|(name, value)| (*name, value.as_deref()));
-            let key = self.key(&parts.fields, row)?;
+            let key = self.key(&parts, row)?;
             // A copied header names the schema of the bytes that it came with.
             let stale = [
                 key.is_some().then_some(IdHeader::Key.name()),
@@ -440,12 +436,13 @@ impl RecordWriter {
         Ok(Some(value))
     }
 
-    /// Returns the primary key of a row as a JSON object.
-    fn key(
-        &self,
-        fields: &[(&FieldShape, StringArray)],
-        row: usize,
-    ) -> Result<Option<Vec<u8>>, Error> {
+    /// Returns the primary key of a row as a JSON object, unless the row has a `_key`. An ORM sends
+    /// NULL for that column.
+    fn key(&self, parts: &Parts<'_>, row: usize) -> Result<Option<Vec<u8>>, Error> {
+        if bytes(parts.key.as_ref(), row).is_some() {
+            return Ok(None);
+        }
+        let fields = &parts.fields;
         let mut members = Vec::new();
         for name in &self.primary_key {
             let found = fields
