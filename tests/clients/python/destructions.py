@@ -96,13 +96,14 @@ def statements():
         ("Truncate", "TRUNCATE plain, keyed", "TRUNCATE topic:plain", "TRUNCATE topic:keyed"),
         ("Truncate", "BEGIN; INSERT INTO keyed VALUES (9); TRUNCATE keyed; INSERT INTO keyed VALUES (9); COMMIT", "TRUNCATE topic:keyed"),
         ("Truncate", "BEGIN; TRUNCATE keyed, plain; ROLLBACK"),
+        ("DropTable", "BEGIN; DROP TABLE keyed; ROLLBACK"),
         ("Modify", "DELETE FROM keyed", "DELETE topic:keyed"),
         ("Modify", "BEGIN; DELETE FROM keyed WHERE n = 1; DELETE FROM keyed WHERE n = 2; COMMIT", "DELETE topic:keyed"),
         ("Modify", "BEGIN; SAVEPOINT s; DELETE FROM keyed; ROLLBACK TO s; INSERT INTO keyed VALUES (3); COMMIT"),
         ("Modify", "DELETE FROM keyed WHERE n < 0"),
         ("Returning", "DELETE FROM keyed RETURNING n", "DELETE topic:keyed"),
     ]:
-        database.execute("INSERT INTO keyed VALUES (1), (2); INSERT INTO plain VALUES (1)")
+        database.execute("INSERT INTO keyed VALUES (1), (2) ON CONFLICT DO NOTHING; INSERT INTO plain VALUES (1)")
         run(*row)
     view = "CREATE OR REPLACE MATERIALIZED VIEW total AS SELECT {}(n) AS n FROM plain"
     database.execute(view.format("sum"))

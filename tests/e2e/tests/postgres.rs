@@ -240,7 +240,12 @@ fn users_log_in_over_tls_and_have_only_their_rights() {
             "{options}"
         );
     }
-    for (operation, topic) in [("read", "open"), ("describe", "listed"), ("all", "ann_")] {
+    for (operation, topic) in [
+        ("read", "open"),
+        ("describe", "listed"),
+        ("write", "inbox"),
+        ("all", "ann_"),
+    ] {
         node.ok(&[
             "acl",
             "create",
@@ -345,6 +350,26 @@ fn updates_on_two_nodes_are_not_lost() {
     let environment = clients_folder().join("python");
     let mut script = python(&environment, &cluster.nodes[0], "conflicts.py");
     run_program(script.env("OTHER_PORT", port), "");
+}
+
+#[test]
+fn random_transactions_equal_postgres() {
+    script_with_postgres("random_writes.py", &["1"]);
+}
+
+#[test]
+fn isolation_levels_equal_postgres() {
+    script_with_postgres("isolation.py", &[]);
+}
+
+#[test]
+fn queries_see_whole_commits_beside_steady_writers() {
+    let cluster = Cluster::start(3, &["sql.time.ms=15000"]);
+    let port = |node: &Node| node.postgres.split_once(':').unwrap().1.to_owned();
+    let ports = Vec::from_iter(cluster.nodes.iter().map(port)).join(",");
+    let environment = clients_folder().join("python");
+    let mut script = python(&environment, &cluster.nodes[0], "steady_writers.py");
+    run_program(script.env("PORTS", ports), "");
 }
 
 #[test]

@@ -100,14 +100,15 @@ function randomStatement() {
   const team = pickValue(TEAMS)
   const amount = pickValue(range(100))
   const account = pickValue(range(ACCOUNTS - 1))
-  const insert = `INSERT INTO orders VALUES (${id}, ${owner}, ${team}, ${amount}, ${pickValue(['NULL', "''", `'note ${amount}'`])})`
+  const insert = `INSERT INTO orders VALUES (${id}, ${owner}, ${team}, ${amount}, ${pickValue(['NULL', "''", `'note ${amount}'`])})
+    ON CONFLICT (id) DO UPDATE SET owner = excluded.owner, team = excluded.team, amount = excluded.amount, note = excluded.note`
   return pickValue([
     insert,
     insert,
     `UPDATE orders SET owner = ${owner}, team = ${team} WHERE id IN (${id}, ${id + 1})`,
     `UPDATE orders SET amount = ${amount}, note = NULL WHERE id = ${id}`,
     `DELETE FROM orders WHERE id = ${id}`,
-    `INSERT INTO names VALUES (${team}, 'team ${amount}')`,
+    `INSERT INTO names VALUES (${team}, 'team ${amount}') ON CONFLICT (team) DO UPDATE SET name = excluded.name`,
     `INSERT INTO games VALUES ('player ${account}', ${amount})`,
     `UPDATE accounts SET balance = balance + CASE id WHEN ${account} THEN ${amount} ELSE -${amount} END WHERE id IN (${account}, ${account + 1})`,
   ])

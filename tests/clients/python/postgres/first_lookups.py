@@ -27,10 +27,9 @@ def running(text):
 
 
 def update_in_transaction(client, key):
-    with client.connection.transaction(force_rollback=True):
-        client.run(f"INSERT INTO t (id, who) VALUES ({-key}, 'new')")
-        same(client.run(f"UPDATE t SET who = who || '!' WHERE id IN ({key}, {-key})").rowcount, 2)
-        client.lists(f"SELECT who FROM t WHERE id IN ({key}, {-key}) ORDER BY id", ["new!", f"user-{key}!"])
+    same(client.run(f"UPDATE t SET who = who || '!' WHERE id IN ({key}, {-key})").rowcount, 2)
+    client.lists(f"SELECT who FROM t WHERE id IN ({key}, {-key}) ORDER BY id", ["new!", f"user-{key}!"])
+    client.run("ROLLBACK")
 
 
 def look_up(client, key):
@@ -57,6 +56,9 @@ if sys.argv[1] == "create":
 same(sum(pool.map(is_scan, clients)), 0, "scans")
 if sys.argv[1] == "create":
     for number, ask in enumerate([look_up, update_in_transaction]):
+        # An INSERT would wait for the build too.
+        for key in range(1, 4) if ask == update_in_transaction else []:
+            clients[key].run(f"BEGIN; INSERT INTO t (id, who) VALUES ({-key}, 'new')")
         # A new schema drops the index.
         db.run(f"ALTER TABLE t ADD COLUMN added_{number} text")
         check_others_run_during_a_build(ask)

@@ -49,3 +49,10 @@ running.result()
 running = ann.start_endless()
 root.run(f"CANCEL QUERY {eventually(root.endless_ids)[0]}")
 running.result()
+
+# The check for duplicate keys needs no right to read, in the index or in a scan.
+root.run("CREATE TABLE inbox (id int PRIMARY KEY); INSERT INTO inbox VALUES (0)")
+for last in [1, 5000]:
+    ann.fails(f"INSERT INTO inbox SELECT generate_series(0, {last})", "23505", '{"id":0}')
+ann.run("INSERT INTO inbox SELECT generate_series(1, 5000)")
+ann.fails("SELECT id FROM inbox", "42501")

@@ -5,12 +5,13 @@ from client import Client
 for options, name, value in [
     (r"-c search_path=a,\ b", "search_path", "a, b"), ("--statement-timeout=5min", "statement_timeout", "5min"),
     ("-cTimeZone=GMT-02:00", "TimeZone", "Etc/GMT-2"), ("-c transaction_read_only=on", "transaction_read_only", "on"),
+    ("-c default_transaction_isolation=SERIALIZABLE", "transaction_isolation", "serializable"),
     ("-c work_mem=1GB -c app.tenant=7 -c client_encoding=SQL_ASCII", "client_encoding", "UTF8"),
 ]:
     Client(options=options).lists(f"SHOW {name}", [value])
 
 for option in ["TimeZone=Asia/Nowhere", "client_encoding=LATIN1", "DateStyle=German", "standard_conforming_strings=off", "role=reader",
-               "default_transaction_isolation=serializable", "default_transaction_read_only=maybe", "transform_null_equals=on", "search_path"]:
+               "default_transaction_isolation=snapshot", "default_transaction_read_only=maybe", "transform_null_equals=on", "search_path"]:
     try:
         Client(options=f"-c {option}")
     except psycopg.OperationalError as error:

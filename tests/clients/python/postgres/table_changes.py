@@ -66,7 +66,8 @@ for sql, parameters, count in [
 ]:
     same(db.run(f"INSERT INTO stock {sql}", parameters).statusmessage, f"INSERT 0 {count}", sql)
 db.fails("INSERT INTO stok VALUES (%s, 1) ON CONFLICT DO NOTHING RETURNING id", "42P01", '"stok" does not exist', [5])
-db.fails("INSERT INTO stock VALUES (5, 1), (5, 2) ON CONFLICT (id) DO UPDATE SET n = 0", "22000", "a second time")
+db.fails("INSERT INTO stock VALUES (5, 1), (5, 2) ON CONFLICT (id) DO UPDATE SET n = 0", "21000", "a second time")
+db.fails("INSERT INTO stock VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET id = 7", "22000", "use UPDATE")
 db.fails("INSERT INTO stock VALUES (5, 1) ON CONFLICT (n) DO NOTHING", "22000", "ON CONFLICT (id)")
 db.fails("INSERT INTO kept VALUES (5) ON CONFLICT (n) DO NOTHING", "22000", "primary key")
 db.gives("SELECT * FROM stock ORDER BY id", [(1, 15, ["a"], None), (2, 20, None, None), (3, 33, None, None), (4, 40, {"b": 1}, None)])

@@ -36,7 +36,7 @@ db.run("CREATE TABLE saved AS SELECT * FROM t; UPDATE t SET n = -1")
 admin = AdminClient(KAFKA)
 admin.create_partitions([NewPartitions("t", 7)])["t"].result()
 eventually(lambda: len(admin.list_topics("t").topics["t"].partitions) == 7)
-db.run("INSERT INTO t SELECT * FROM saved")
+db.run("DELETE FROM t; INSERT INTO t SELECT * FROM saved")
 db.lists("SELECT n FROM t", [3] * 6)
 db.run("DELETE FROM t WHERE id > 1")
 # Compaction removes a row only if its tombstone is in the same partition.
@@ -45,5 +45,5 @@ same({json.loads(line)["partition"] for line in records}, {0})
 
 db.run("SET TIME ZONE 'Europe/Oslo'")
 for value in ["TIMESTAMP '2026-07-01 00:00'", "DATE '2026-07-01'", "('2026-07-01 00:00')", "TIMESTAMPTZ '2026-06-30 22:00Z'"]:
-    db.run(f"UPDATE t SET at = {value}; INSERT INTO t SELECT 2, 0, {value}")
+    db.run(f"UPDATE t SET at = {value}; DELETE FROM t WHERE id = 2; INSERT INTO t SELECT 2, 0, {value}")
     db.lists("SELECT at = '2026-06-30T22:00:00Z' FROM t", [True, True])

@@ -7,7 +7,7 @@ from client import Client, eventually, same
 db = Client()
 db.run("CREATE TABLE public.stock (shop text, id int NOT NULL, n int, PRIMARY KEY (shop, id)) WITH (partitions = 3)")
 assert "compact" in str(db.run("SELECT configs FROM system.topics WHERE name = 'stock'").fetchone())
-db.run("INSERT INTO stock VALUES ('a', 1, 1), ('a', 2, 2), ('b', 1, 3); INSERT INTO stock (n, id, shop) VALUES (10, 1, 'a')")
+db.run("INSERT INTO stock VALUES ('a', 1, 1), ('a', 2, 2), ('b', 1, 3); INSERT INTO stock (n, id, shop) VALUES (10, 1, 'a') ON CONFLICT (shop, id) DO UPDATE SET n = excluded.n")
 db.run("""CREATE MATERIALIZED VIEW public.shops AS
     SELECT shop, jsonb_agg(jsonb_build_object('id', id, 'n', n) ORDER BY id) AS items FROM public.stock GROUP BY shop""")
 same(db.run("UPDATE public.stock SET n = n + %s WHERE shop = %s AND id = 2", [5, "a"]).statusmessage, "UPDATE 1")
@@ -18,7 +18,7 @@ for table in ["stock", "latest(public.stock)"]:
     db.gives(f"SELECT _key, n FROM {table} ORDER BY id", [('{"shop":"a","id":1}', 16), ('{"shop":"a","id":2}', 7)])
 eventually(lambda: db.run("SELECT items FROM shops").fetchall() == [([{"id": 1, "n": 16}, {"id": 2, "n": 7}],)])
 db.fails("INSERT INTO stock (id) VALUES (1)", "23502", "primary key is null")
-db.fails("UPDATE stock SET id = 3", "22000", "primary key")
+db.fails("UPDATE stock SET id = 3", "23505", '{"shop":"a","id":3}')
 db.fails("CREATE TABLE other (a int, PRIMARY KEY (b))", "22000", "not a column")
 for column in ["a int UNIQUE", "_key text NOT NULL"]:
     db.fails(f"CREATE TABLE other ({column})", "0A000")

@@ -20,7 +20,7 @@ for end in ["ROLLBACK", "COMMIT"]:
 for last in ["INSERT INTO rates VALUES (1, 'x')", "SELECT 'x'::int"]:
     db.fails(f"DELETE FROM rates; INSERT INTO notes VALUES (1); {last}", "22P02")
 try:
-    db.connection.cursor().executemany("INSERT INTO rates VALUES (%s, %s::int)", [(1, "11"), (3, "x")])
+    db.connection.cursor().executemany("INSERT INTO rates VALUES (%s, %s::int)", [(4, "11"), (3, "x")])
     raise AssertionError("x is a number")
 except psycopg.DataError:
     pass
@@ -79,6 +79,10 @@ for change in ["UPDATE rates SET rate = rate + 1", "DELETE FROM rates WHERE id =
 db.run("BEGIN; INSERT INTO rates VALUES (4, 1) ON CONFLICT DO NOTHING")
 other.run("INSERT INTO rates VALUES (4, 40)")
 db.fails("COMMIT", "40001")
+db.run("BEGIN; INSERT INTO rates VALUES (5, 1)")
+other.run("INSERT INTO rates VALUES (5, 50)")
+db.fails("COMMIT", "40001")
+other.run("DELETE FROM rates WHERE id = 5")
 db.run("BEGIN; UPDATE rates SET rate = 32 WHERE id = 3")
 other.run("UPDATE rates SET rate = rate + 100 WHERE id = 1")
 db.run("UPDATE rates SET rate = rate + 1 WHERE id = 1; COMMIT")
@@ -90,6 +94,16 @@ db.run("BEGIN; INSERT INTO one VALUES ('lost'); INSERT INTO two VALUES ('lost')"
 other.run("DROP TABLE two; CREATE TABLE two (note text)")
 db.fails("COMMIT", "42P01", "two")
 db.lists("SELECT note FROM one UNION ALL SELECT note FROM two", ["new"])
+
+# Others use a dropped table until COMMIT, which fails if it has got a reader or another table has its name.
+for change, state in [("CREATE MATERIALIZED VIEW reader AS SELECT count(*) FROM one", "22000"), ("DROP TABLE one CASCADE; CREATE TABLE one AS SELECT 'new' AS note", "40001")]:
+    db.run("BEGIN; DROP TABLE one CASCADE; CREATE TABLE one AS SELECT 1 AS n")
+    other.lists("SELECT note FROM one", ["new"])
+    other.run(change)
+    db.fails("COMMIT", state, "one")
+# A row that the new table refuses leaves the old one.
+db.fails("DROP TABLE one; CREATE TABLE one WITH (max.message.bytes = 500) AS SELECT repeat('x', 600) AS n", "22000")
+db.lists("SELECT note FROM one", ["new"])
 
 # Large transactions wait outside the node, and share the limit of INSERT.
 LARGE = "INSERT INTO two SELECT repeat('x', 100000) || value FROM generate_series(1, 40)"
