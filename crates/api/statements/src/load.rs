@@ -29,7 +29,6 @@ impl Load {
         caller.require(Right::Write(&insert.topic))?;
         let pending = transaction.pending_tables();
         let target = statements.target(&insert.topic, &pending)?;
-        target.check_columns(insert)?;
         let schemas = pending.schemas(statements.streams.lookup.clone());
         let columns = target_columns(insert, schemas.as_ref())?;
         let writer = RecordWriter::new(

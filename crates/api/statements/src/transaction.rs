@@ -7,10 +7,7 @@ use crate::permissions::Client;
 use crate::records::{BATCH_BYTES_MAX, Batch, Records, Usage, concatenate};
 use async_trait::async_trait;
 use millstream_record::Columns;
-use millstream_schema::layout::KEY;
-use millstream_sql::{
-    Error, Insert, NewTable, PendingTables, Request, StreamSpec, Tail, Uncommitted,
-};
+use millstream_sql::{Error, NewTable, PendingTables, Request, StreamSpec, Tail, Uncommitted};
 use millstream_task::{Bounds, TopicView};
 use millstream_types::{Offset, PartitionIndex, TopicId, TopicPartition};
 use std::borrow::Cow;
@@ -258,20 +255,6 @@ impl Transaction {
             }
         }
         all
-    }
-}
-
-impl Target {
-    /// Refuses a record key of the client's choice, under which a row could exist twice.
-    pub(crate) fn check_columns(&self, insert: &Insert) -> Result<(), Error> {
-        if self.has_key && insert.columns.iter().any(|name| name == KEY) {
-            let reason = format!(
-                "{KEY} of {:?} follows from its primary key; leave that column out, and use DELETE to delete a row",
-                self.topic.name
-            );
-            return Err(Error::Invalid { reason });
-        }
-        Ok(())
     }
 }
 

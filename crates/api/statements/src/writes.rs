@@ -50,6 +50,14 @@ struct Writing<'a> {
     proposed: Option<Arc<Change>>,
 }
 
+/// Source of the record keys in a table with a primary key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keys {
+    OfColumns,
+    /// The rows have been read with their `_key`, which an earlier release may have spelled otherwise.
+    OfRecords,
+}
+
 /// The attempts of a statement that is a transaction of its own.
 pub(crate) struct Attempts<'a> {
     commits: &'a Commits,
@@ -381,8 +389,7 @@ impl Writing<'_> {
     }
 
     async fn insert(&mut self, target: Target, insert: &Insert) -> Result<(), Error> {
-        target.check_columns(insert)?;
-        let change = self.records(target, insert).await?;
+        let change = self.records(target, insert, Keys::OfColumns).await?;
         if change.target.has_key {
             self.check_new_keys(&change, &KeySet::default()).await?;
         }
@@ -390,20 +397,28 @@ impl Writing<'_> {
         Ok(())
     }
 
-    async fn records(&mut self, target: Target, insert: &Insert) -> Result<Change, Error> {
+    async fn records(
+        &mut self,
+        target: Target,
+        insert: &Insert,
+        keys: Keys,
+    ) -> Result<Change, Error> {
         let statements = self.statements;
         let client = &self.client;
         let request = &insert.request(&self.request);
         let mut rows = statements
             .rows(client, request, &insert.query, Destination::Topic)
             .await?;
-        let writer = RecordWriter::new(
+        let mut writer = RecordWriter::new(
             insert,
             &rows.schema,
             self.schemas.as_ref(),
             &statements.forms,
         )?
         .with_time_zone(request.time_zone.clone());
+        if keys == Keys::OfRecords {
+            writer = writer.with_record_keys();
+        }
         let topic = (target.topic.partitions, &target.topic.configs);
         let usage = self.transaction.usage();
         let records = statements
@@ -434,7 +449,7 @@ impl Writing<'_> {
         }
         let target = self.target(&modify.table).await?;
         let insert = modify.to_insert(self.schemas.as_ref())?;
-        let mut change = self.records(target, &insert).await?;
+        let mut change = self.records(target, &insert, Keys::OfRecords).await?;
         if modify.sets_key(self.schemas.as_ref()) && change.records.count > 0 {
             return Box::pin(self.change_keys(modify, Arc::new(change))).await;
         }
@@ -448,7 +463,9 @@ impl Writing<'_> {
         let target = &updated.target;
         self.show_excluded(&updated);
         let insert = modify.with_new_keys(self.schemas.as_ref())?;
-        let moved = self.records(target.clone(), &insert).await?;
+        let moved = self
+            .records(target.clone(), &insert, Keys::OfColumns)
+            .await?;
         self.check_new_keys(&moved, &updated.records.keys).await?;
         let tombstones = self.tombstones(&updated, &moved.records).await?;
         let target = target.clone();
@@ -468,7 +485,8 @@ impl Writing<'_> {
             query: String::new(),
         };
         let schema = Arc::new(Schema::new(vec![Field::new(KEY, DataType::Binary, true)]));
-        let writer = RecordWriter::new(&insert, &schema, self.schemas.as_ref(), &statements.forms)?;
+        let writer = RecordWriter::new(&insert, &schema, self.schemas.as_ref(), &statements.forms)?
+            .with_record_keys();
         let options = (topic.partitions, &topic.configs);
         let mut collector = statements
             .memory
@@ -490,9 +508,11 @@ impl Writing<'_> {
         if !upsert.has_key(schemas.as_ref())? {
             return self.insert(target, &upsert.insert).await;
         }
-        target.check_columns(&upsert.insert)?;
         let changed_rows = upsert.changed_rows(schemas.as_ref())?;
-        let proposed = Arc::new(self.records(target.clone(), &upsert.insert).await?);
+        let proposed = Arc::new(
+            self.records(target.clone(), &upsert.insert, Keys::OfColumns)
+                .await?,
+        );
         if let Some(position) = proposed
             .records
             .keys
@@ -508,10 +528,12 @@ impl Writing<'_> {
         self.show_excluded(&proposed);
         self.proposed = Some(proposed.clone());
         let new_rows = upsert.new_rows(schemas.as_ref())?;
-        let change = self.records(target.clone(), &new_rows).await?;
+        let change = self
+            .records(target.clone(), &new_rows, Keys::OfRecords)
+            .await?;
         self.add(change);
         if let Some(insert) = changed_rows {
-            let change = self.records(target, &insert).await?;
+            let change = self.records(target, &insert, Keys::OfRecords).await?;
             self.add(change);
             // A row that another writer adds or deletes between the two queries is in both or none.
             let proposed = Changes::of(&proposed);
@@ -534,7 +556,7 @@ impl Writing<'_> {
         )?;
         if target.has_key {
             let deletes = Modify::delete_all(name).to_insert(self.schemas.as_ref())?;
-            let mut change = self.records(target, &deletes).await?;
+            let mut change = self.records(target, &deletes, Keys::OfRecords).await?;
             change.truncates = true;
             self.transaction.push(change);
             return Ok(());

@@ -83,8 +83,10 @@ pub struct RecordWriter {
     form: Option<Arc<JsonForm>>,
     /// Id of the schema, if it is Avro or Protobuf.
     binary_id: Option<i32>,
-    /// Columns that form the record key; empty if the statement sets `_key` by name.
+    /// Columns that form the record key; empty if `_key` has it.
     primary_key: Vec<String>,
+    /// Set if the statement names `_key`. Otherwise that is the key in the topic that it copies.
+    names_key: bool,
     key_partitions: Option<i32>,
     time_zone: Option<String>,
 }
@@ -148,6 +150,7 @@ impl RecordWriter {
             form,
             binary_id,
             primary_key: primary_key(&insert.topic, schemas),
+            names_key: insert.columns.iter().any(|column| column == KEY),
             key_partitions: key_partitions(&insert.topic, schemas),
             time_zone: None,
         })
@@ -157,6 +160,16 @@ impl RecordWriter {
     #[must_use]
     pub fn with_time_zone(self, time_zone: Option<String>) -> Self {
         Self { time_zone, ..self }
+    }
+
+    /// Takes the record keys from `_key`, for rows that the table already has under them.
+    #[must_use]
+    pub fn with_record_keys(self) -> Self {
+        let primary_key = Vec::new();
+        Self {
+            primary_key,
+            ..self
+        }
     }
 
     /// Returns how many of the topic's partitions get records. A primary key stays in its partition
@@ -436,12 +449,9 @@ impl RecordWriter {
         Ok(Some(value))
     }
 
-    /// Returns the primary key of a row as a JSON object, unless the row has a `_key`. An ORM sends
-    /// NULL for that column.
+    /// Returns the primary key of a row as a JSON object. A `_key` must be the same, or NULL as ORMs
+    /// send it.
     fn key(&self, parts: &Parts<'_>, row: usize) -> Result<Option<Vec<u8>>, Error> {
-        if bytes(parts.key.as_ref(), row).is_some() {
-            return Ok(None);
-        }
         let fields = &parts.fields;
         let mut members = Vec::new();
         for name in &self.primary_key {
@@ -457,7 +467,15 @@ impl RecordWriter {
                 texts.value(row)
             ));
         }
-        Ok((!members.is_empty()).then(|| format!("{{{}}}", members.join(",")).into_bytes()))
+        if members.is_empty() {
+            return Ok(None);
+        }
+        let key = format!("{{{}}}", members.join(","));
+        if self.names_key && bytes(parts.key.as_ref(), row).is_some_and(|it| it != key.as_bytes()) {
+            let reason = format!("its {KEY} is not its primary key {key}; leave that column out");
+            return Err(self.mismatch("a row", &reason));
+        }
+        Ok(Some(key.into_bytes()))
     }
 
     /// Explains why the schema has refused a row.
