@@ -12,6 +12,7 @@ mod caller;
 mod documents;
 mod harm;
 mod objects;
+mod origins;
 mod passwords;
 mod perform;
 mod quotas;

@@ -1,8 +1,10 @@
 //! The graph of objects. It is derived from the metadata and only cached, so it cannot differ from
 //! the stored specs.
 
+use crate::origins::{self, OriginsByTopic};
 use crate::{Access, Caller, Intent, Right};
 use millstream_events::Buses;
+use millstream_metadata::access::Origins;
 use millstream_metadata::deployments::DOCUMENT_PREFIX;
 use millstream_metadata::{DeploymentKey as StoredKey, Image, TopicFilter};
 use millstream_quorum::Handle as Quorum;
@@ -27,6 +29,8 @@ struct Cache {
     image: Option<Arc<Image>>,
     stored: BTreeMap<StoredKey, Arc<Object>>,
     graph: Arc<Graph>,
+    /// Computed at the first use with this image.
+    origins: Option<Arc<OriginsByTopic>>,
 }
 
 impl Objects {
@@ -45,10 +49,23 @@ impl Objects {
     /// Returns the graph of the current metadata. It parses only the records that have changed.
     pub fn graph(&self) -> Arc<Graph> {
         let mut cache = self.cache.lock();
+        self.refresh(&mut cache, &self.quorum.image());
+        cache.graph.clone()
+    }
+
+    pub(crate) fn origins(&self) -> Arc<OriginsByTopic> {
+        let mut cache = self.cache.lock();
         let image = self.quorum.image();
+        self.refresh(&mut cache, &image);
+        let Cache { graph, origins, .. } = &mut *cache;
+        let collect = || Arc::new(origins::collect(graph, &image));
+        origins.get_or_insert_with(collect).clone()
+    }
+
+    fn refresh(&self, cache: &mut Cache, image: &Arc<Image>) {
         let known = cache.image.replace(image.clone());
         let changed = match &known {
-            Some(known) if Arc::ptr_eq(known, &image) => return cache.graph.clone(),
+            Some(known) if Arc::ptr_eq(known, image) => return,
             Some(known) => known.deployments().changed_keys(image.deployments()),
             None => image.deployments().keys().collect(),
         };
@@ -64,7 +81,7 @@ impl Objects {
         // Without tasks to create it again, an object ends with its own topic.
         let exists = |topic: &String| image.topic_named(topic).is_some();
         all.retain(|one| one.key.is_some() || one.footprint.own_input().is_none_or(exists));
-        let buses = self.buses.lock().apply(&image);
+        let buses = self.buses.lock().apply(image);
         all.extend(buses.iter().filter_map(|topic| {
             let key = StoredKey {
                 kind: String::new(),
@@ -72,8 +89,8 @@ impl Objects {
             };
             self.object(&key, 1, &json!({}))
         }));
-        cache.graph = Arc::new(Graph::new(all, projects(&image)));
-        cache.graph.clone()
+        cache.graph = Arc::new(Graph::new(all, projects(image)));
+        cache.origins = None;
     }
 
     fn object(&self, key: &StoredKey, generation: u32, value: &Value) -> Option<Arc<Object>> {
@@ -91,6 +108,13 @@ impl Objects {
             has_lost_rights: value["pause_reason"].is_string(),
             query_names: OnceLock::new(),
         }))
+    }
+}
+
+impl Origins for Objects {
+    fn of(&self, topic: &str) -> Vec<String> {
+        let origins = self.origins();
+        origins.get(topic).into_iter().flatten().cloned().collect()
     }
 }
 

@@ -8,6 +8,7 @@ mod acl;
 mod audit;
 mod authorizer;
 pub(crate) mod commands;
+mod copies;
 mod permissions;
 mod state;
 mod terms;
@@ -19,6 +20,7 @@ pub use commands::{
     CreateAcls, CreateToken, DeleteAcls, DeleteToken, DeleteUser, SetInitialUsers, SetRole,
     check_acl,
 };
+pub use copies::Origins;
 pub use permissions::{Caller, Denied, Permissions};
 pub use state::{AccessState, Token};
 pub use terms::{Operation, PatternType, Permission, ResourceType, Role};

@@ -48,34 +48,9 @@ pub fn default_of(origin: &str) -> String {
 #[must_use]
 pub fn origin_of(name: &str) -> Option<&str> {
     let (prefix, suffix) = AROUND_ORIGIN;
-    // The length also limits the recursion of the authorizer.
+    // The length also limits the authorizer's search for origins.
     let origin = name.strip_prefix(prefix)?.strip_suffix(suffix)?;
     (name.len() <= NAME_LEN_MAX).then_some(origin)
-}
-
-/// Returns every topic whose records can reach `name` through the default dead-letter topics of
-/// share groups and of rules, also in several steps.
-///
-/// A rule has `rules.INPUT.dead-letters`, after the prefix `a.` of a rule `a.x`. So the name
-/// `rules.rules.t.dead-letters` has two possible inputs.
-#[must_use]
-pub fn possible_origins(name: &str) -> Vec<&str> {
-    let mut found: Vec<&str> = Vec::new();
-    let mut next = (name.len() <= NAME_LEN_MAX).then_some(name);
-    let mut visited = 0_usize;
-    while let Some(name) = next {
-        let unprefixed = name.split_once('.').map(|(_, rest)| rest);
-        let inputs = [Some(name), unprefixed]
-            .map(|name| name?.strip_prefix("rules.")?.strip_suffix(".dead-letters"));
-        for origin in inputs.into_iter().chain([origin_of(name)]).flatten() {
-            if !found.contains(&origin) {
-                found.push(origin);
-            }
-        }
-        next = found.get(visited).copied();
-        visited += 1;
-    }
-    found
 }
 
 /// Returns the dead-letter topic `name`, or `None` if the broker has to create it.

@@ -188,6 +188,11 @@ impl ObjectKind for AlertObjects {
             query: spec.sql.clone(),
             ..Footprint::named(name)
         };
+        // The events on a shared bus have rows of any table, and only a worker may parse the query.
+        let bus = spec.bus();
+        if bus.rsplit('.').next() == Some(crate::SYSTEM_BUS) && bus != AlertSpec::own_bus(name) {
+            footprint.copies.push((Buses::topic(bus), "*".to_owned()));
+        }
         for (pointer, url) in [("/to", &spec.to), ("/heartbeat", &spec.heartbeat)] {
             if let Some(url) = url {
                 footprint.addresses.push(pointer.to_owned());

@@ -3,6 +3,7 @@
 use super::Folder;
 use super::kinds::{until_rows, write};
 use super::retention::{DAY, ORDER, SETTINGS, empty, run, until_counts};
+use crate::listeners::http::Curl;
 use crate::views::shop::TIMEOUT;
 use millstream_e2e::{Node, eventually};
 use serde_json::json;
@@ -28,6 +29,11 @@ input = { topic = "orders" }
 pattern = { kind = ["buy"] }
 target.topic = "tiny"
 [delay.reminders]
+[queue.jobs]
+visibility_seconds = 0
+dead_letter_queue = "jobs-dead"
+max_receives = 1
+[queue.jobs-dead]
 "#;
 const STATEMENTS: &str = "
 CREATE STREAM amounts WITH (on_error = 'dead-letter') AS SELECT amount FROM orders;
@@ -166,4 +172,71 @@ fn rules_and_alerts_share_no_topic_with_the_records_of_others() {
         let stored = store("alerts", name, json!({"sql": "SELECT 1 WHERE false"}));
         assert_eq!(stored["bus"], bus);
     }
+}
+
+#[test]
+fn dead_letters_and_late_rows_of_every_kind_need_read_on_their_input() {
+    let node = Node::start(&SETTINGS);
+    let folder = Folder::new(&node, "all");
+    let root = folder.root();
+    root.create_user("ann", "read-only");
+    root.create_user("bob", "none");
+    let shared = r#"
+[rule.old]
+input = { topic = "orders" }
+pattern = { kind = ["buy"] }
+target.topic = "tiny"
+dead_letter_topic = "rules.dead-letters"
+[alert.old]
+sql = "SELECT id FROM orders"
+bus = "system"
+[connector.out]
+type = "http-sink"
+topics = ["orders"]
+on_error = "dead-letter"
+settings = { url = "http://NODE/nowhere" }
+"#;
+    let shared = shared.replace("NODE", &node.http);
+    folder.with_filter().declare(&format!("{TABLES}{shared}"));
+    folder.write("sql/all.sql", STATEMENTS);
+    folder.write("schemas/orders-value.json", super::ORDER);
+    folder.converge("apply");
+    let copies = [
+        ("unfiltered", "orders"),
+        ("numbers-dead-letters", "numbers"),
+        ("out-dead-letters", "orders"),
+        (OF_RULE, "orders"),
+        ("rules.dead-letters", "orders"),
+        ("bus.system", "orders"),
+        ("reminders.delayed.dead-letters", "reminders.delayed"),
+        ("amounts-dead-letters", "orders"),
+        ("total-dead-letters", "orders"),
+        ("v-late", "t"),
+        ("s-late", "t"),
+        ("queue.jobs-dead", "queue.jobs"),
+    ];
+    let status = |user: &str, topic: &str| {
+        let request = format!("GET /v1/topics/{topic}/records");
+        Curl::user(&node, user).send(&request).0
+    };
+    let acl = |verb: &str, user: &str, topic: &str, more: &str| {
+        let line = format!("acl {verb} {user} --operation read --topic {topic}{more}");
+        run(&folder, &line);
+    };
+    for (copy, input) in copies {
+        eventually(copy, TIMEOUT, || (status("ann", copy) == 200).then_some(()));
+        acl("create", "ann", input, " --deny");
+        assert_eq!(status("ann", copy), 403, "{copy}");
+        acl("delete", "ann", input, " --deny");
+        acl("create", "bob", copy, "");
+        let is_named_by_user = ["unfiltered", "queue.jobs-dead"].contains(&copy);
+        assert_eq!(status("bob", copy) == 200, is_named_by_user, "{copy}");
+    }
+    acl("create", "ann", "orders", " --deny");
+    run(&folder, "function delete filter");
+    let refusal = Curl::user(&node, "ann").expect(403, "GET /v1/topics/unfiltered/records");
+    assert!(refusal.contains("records of other topics"), "{refusal}");
+    run(&folder, "topic delete unfiltered");
+    run(&folder, "topic create unfiltered");
+    assert_eq!(status("ann", "unfiltered"), 200);
 }

@@ -163,7 +163,9 @@ impl Core {
         tokens: Option<Arc<dyn Verifier>>,
     ) -> Result<Self, Error> {
         let users = NodeUsers::start(&router.runtime, &router.quorum, settings)?;
+        let objects = Arc::new(Objects::new(registry(), router.quorum.clone()));
         let authorizer = Authorizer::new(settings.access.policy.clone(), None)
+            .with_origins(objects.clone())
             .with_initial_users(users.current.clone());
         let schemas = Arc::new(QuorumSchemas(router.quorum.clone()));
         let cluster_links = Arc::new(NodeLinks::new(router.clone(), schemas.clone(), schemas));
@@ -171,7 +173,7 @@ impl Core {
         let connector_types = Arc::new(crate::kinds::connectors::types().with_source(link));
         Ok(Self {
             users,
-            objects: Arc::new(Objects::new(registry(), router.quorum.clone())),
+            objects,
             quorum: router.quorum.clone(),
             partitions: router.partitions.clone(),
             coordinator: router.coordinator.clone(),
@@ -199,6 +201,7 @@ impl Core {
         links.services.audit_joins_in(log.clone());
         Self {
             authorizer: Authorizer::new(settings.access.policy.clone(), Some(log))
+                .with_origins(self.objects.clone())
                 .with_initial_users(self.users.current.clone()),
             audit: Some(audit),
             ..self

@@ -117,6 +117,8 @@ impl Parts {
             "authors of deployments",
             self.access.watch_authors(host.clone()),
         );
+        let origins = self.access.clone().keep_origins();
+        (runtime.tasks).spawn_until_stopped("origins of dead letters", origins);
         let connectors = Arc::new(self.connector_host(runtime, topics, functions));
         host.register(connectors.clone());
         (host, connectors)

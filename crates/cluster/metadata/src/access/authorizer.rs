@@ -1,7 +1,8 @@
 //! The authorizer of a node: decides whether permissions are enforced, and which role a user has.
 
 use super::{
-    ANONYMOUS, Acl, AclFilter, AuditLog, Caller, PatternType, Permissions, Resource, Role, WILDCARD,
+    ANONYMOUS, Acl, AclFilter, AuditLog, Caller, Origins, PatternType, Permissions, Resource, Role,
+    WILDCARD,
 };
 use crate::{Error, Image};
 use millstream_sasl::InitialUsers;
@@ -37,6 +38,7 @@ impl Policy {
 pub struct Authorizer {
     pub(super) policy: Arc<Policy>,
     pub(super) audit: Option<Arc<dyn AuditLog>>,
+    pub(super) origins: Option<Arc<dyn Origins>>,
     initial_users: InitialUsers,
 }
 
@@ -46,6 +48,7 @@ impl Authorizer {
         Self {
             policy: Arc::new(policy),
             audit,
+            origins: None,
             initial_users: InitialUsers::default(),
         }
     }
@@ -54,6 +57,14 @@ impl Authorizer {
     pub fn with_initial_users(self, initial_users: InitialUsers) -> Self {
         Self {
             initial_users,
+            ..self
+        }
+    }
+
+    #[must_use]
+    pub fn with_origins(self, origins: Arc<dyn Origins>) -> Self {
+        Self {
+            origins: Some(origins),
             ..self
         }
     }

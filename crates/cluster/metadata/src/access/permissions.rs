@@ -5,7 +5,6 @@ use super::{
     Permission, Resource, ResourceType, Role, WILDCARD,
 };
 use crate::Map;
-use crate::dead_letter_topics::{origin_of, possible_origins};
 use millstream_sasl::{Credential, Scram};
 use millstream_types::internal_topics::{AUDIT_TOPIC, is_reserved};
 use std::fmt;
@@ -30,6 +29,8 @@ pub struct Denied {
     pub operation: Operation,
     pub kind: ResourceType,
     pub name: String,
+    /// Set if the user may read the topic itself, but not one whose records it has.
+    is_for_origin: bool,
 }
 
 impl Denied {
@@ -40,8 +41,8 @@ impl Denied {
         };
         if changes_audit_log(self.operation, resource) {
             "only the node changes the audit log"
-        } else if !copied_topics(self.operation, resource).is_empty() {
-            "ask an administrator for Read on it and on the topic whose dead letters it has"
+        } else if self.is_for_origin {
+            "it has records of other topics, such as their dead letters; ask an administrator for Read on those too"
         } else if self.user == ANONYMOUS {
             "log in, or ask an administrator for a role or an ACL that allows it"
         } else {
@@ -83,36 +84,12 @@ impl Permissions {
         if changes_audit_log(operation, resource) {
             return false;
         }
-        if self.is_unlimited {
-            return true;
-        }
-        if !self.allows_itself(operation, resource) {
-            return false;
-        }
-        let origins = copied_topics(operation, resource);
-        match origin_of(resource.name) {
-            Some(origin) if !origins.is_empty() => self.allows(operation, Resource::topic(origin)),
-            _ => origins
-                .iter()
-                .all(|origin| self.allows_copies(resource, origin)),
-        }
-    }
-
-    /// Returns whether a reader of a rule's topic `letters` may get the records of `origin` from it.
-    fn allows_copies(&self, letters: Resource<'_>, origin: &str) -> bool {
-        let applies = |acl: &Acl| acl.applies(&self.caller, Operation::Read);
-        let denies = |acl: &Acl| acl.permission == Permission::Deny && applies(acl);
-        let names = |acl: &Acl| acl.name != WILDCARD && applies(acl);
-        // The input in the name of a rule's topic is a guess: the name can be ambiguous, or a user's
-        // own choice. So an ACL for that name or its prefix yields only to a denial.
-        let is_granted = || {
-            self.acls_of(letters).any(names) && !self.acls_of(Resource::topic(origin)).any(denies)
-        };
-        self.allows_itself(Operation::Read, Resource::topic(origin)) || is_granted()
+        self.is_unlimited
+            || self.allows_itself(operation, resource) && self.origins_allow(operation, resource)
     }
 
     /// Decides by the ACLs of the resource and by the role.
-    fn allows_itself(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    pub(super) fn allows_itself(&self, operation: Operation, resource: Resource<'_>) -> bool {
         // The node's own topics hold copies of records, which a wildcard or the default would
         // reveal despite a denial.
         let is_own = resource.kind == ResourceType::Topic && is_reserved(resource.name);
@@ -176,16 +153,19 @@ impl Permissions {
     /// Returns whether the operation is allowed on every possible topic with this prefix.
     #[must_use]
     pub fn allows_prefix(&self, operation: Operation, prefix: &str) -> bool {
+        self.holds_below(prefix, |name| self.allows(operation, Resource::topic(name)))
+    }
+
+    /// Returns whether a condition on ACLs holds for every possible topic with this prefix.
+    pub(super) fn holds_below(&self, prefix: &str, holds: impl Fn(&str) -> bool) -> bool {
         let inner = self
             .state
             .acls()
             .filter(|acl| acl.resource_type == ResourceType::Topic && acl.name.starts_with(prefix));
         // The answer can change only at the name of an ACL. With a null character, a name stands
         // for all longer names that have no ACL of their own.
-        inner.map(|acl| &*acl.name).chain([prefix]).all(|name| {
-            self.allows(operation, Resource::topic(name))
-                && self.allows(operation, Resource::topic(&format!("{name}\0")))
-        })
+        let mut names = inner.map(|acl| &*acl.name).chain([prefix]);
+        names.all(|name| holds(name) && holds(&format!("{name}\0")))
     }
 
     /// Checks Read on a share group. The role `read-only` does not give it, because a member takes
@@ -222,6 +202,8 @@ impl Permissions {
             operation,
             kind: resource.kind,
             name: resource.name.to_owned(),
+            is_for_origin: self.allows_itself(operation, resource)
+                && !self.origins_allow(operation, resource),
         }
     }
 
@@ -270,7 +252,7 @@ impl Permissions {
     }
 
     /// Returns the ACLs of a resource that can apply to the caller.
-    fn acls_of<'a>(&'a self, resource: Resource<'a>) -> impl Iterator<Item = &'a Acl> {
+    pub(super) fn acls_of<'a>(&'a self, resource: Resource<'a>) -> impl Iterator<Item = &'a Acl> {
         self.state.user_acls_of(&self.caller.user, resource)
     }
 }
@@ -282,14 +264,6 @@ impl fmt::Debug for Permissions {
             .field("role", &self.role)
             .finish_non_exhaustive()
     }
-}
-
-/// Returns the topics whose records an operation could read as dead letters.
-fn copied_topics(operation: Operation, resource: Resource<'_>) -> Vec<&str> {
-    if operation == Operation::Read && resource.kind == ResourceType::Topic {
-        return possible_origins(resource.name);
-    }
-    Vec::new()
 }
 
 fn changes_audit_log(operation: Operation, resource: Resource<'_>) -> bool {

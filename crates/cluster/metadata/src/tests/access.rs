@@ -256,8 +256,27 @@ fn a_group_belongs_to_the_user_with_the_longest_name() {
     }
 }
 
+/// Pairs of a copy and one of its origins.
+struct Copies(&'static [(&'static str, &'static str)]);
+
+impl crate::access::Origins for Copies {
+    fn of(&self, topic: &str) -> Vec<String> {
+        let pairs = self.0.iter().filter(|(copy, _)| *copy == topic);
+        pairs.map(|(_, origin)| (*origin).to_owned()).collect()
+    }
+}
+
 #[test]
-fn dead_letters_of_rules_follow_a_denial_of_their_input() {
+fn a_copy_needs_read_on_its_origins() {
+    const COPIES: &[(&str, &str)] = &[
+        ("rules.dead-letters", "t"),
+        ("rules.dead-letters", "rules.dead-letters"),
+        ("s-late", "t*"),
+        ("s-dead-letters", "dlq.t.share-groups"),
+        ("bus.system", "*"),
+        ("mine", "t"),
+        ("audit-dead-letters", AUDIT_TOPIC),
+    ];
     let reading = |permission, name: &str| Acl {
         operation: Read,
         ..writing(permission, PatternType::Literal, name)
@@ -268,28 +287,24 @@ fn dead_letters_of_rules_follow_a_denial_of_their_input() {
             run(image, role("ann", given));
         }
         run(image, CreateAcls(acls));
-        of(&Policy::default(), image, "ann").allows(Read, Resource::topic(topic))
+        let caller = of(&Policy::default(), image, "ann").caller().clone();
+        let authorizer = Authorizer::default().with_origins(std::sync::Arc::new(Copies(COPIES)));
+        let permissions = authorizer.permissions(image, caller);
+        permissions.allows(Read, Resource::topic(topic))
     };
-    for (input, letters) in [
-        ("t", "rules.t.dead-letters"),
-        ("bus.a.t", "rules.bus.a.t.dead-letters"),
-        ("b.rules.t", "a.rules.b.rules.t.dead-letters"),
-        ("t", "rules.rules.t.dead-letters"),
-        ("rules.t", "rules.rules.t.dead-letters"),
-        ("t", "rules.rules.t.dead-letters.dead-letters"),
-        ("t", "rules.dlq.t.share-groups.dead-letters"),
-    ] {
-        let own = reading(Permission::Allow, letters);
-        let deny = |name| reading(Permission::Deny, name);
-        let read_only = Some(Role::ReadOnly);
-        assert!(reads(read_only, vec![deny("u")], letters), "{letters}");
-        assert!(!reads(read_only, vec![deny(input)], letters), "{letters}");
-        assert!(reads(None, vec![own.clone()], letters), "{letters}");
-        assert!(!reads(None, vec![own, deny(input)], letters), "{letters}");
+    let deny = |name| reading(Permission::Deny, name);
+    let read_only = Some(Role::ReadOnly);
+    for (copy, _) in &COPIES[..6] {
+        let own = reading(Permission::Allow, copy);
+        assert!(reads(read_only, vec![own.clone()], copy), "{copy}");
+        let other = reads(read_only, vec![deny("u")], copy);
+        assert_eq!(other, *copy != "bus.system", "{copy}");
+        assert!(!reads(read_only, vec![deny("t")], copy), "{copy}");
+        assert_eq!(reads(None, vec![own.clone()], copy), *copy == "mine");
+        assert!(!reads(None, vec![own, deny("t")], copy), "{copy}");
     }
-    let of_audit = format!("rules.{AUDIT_TOPIC}.dead-letters");
     let every_topic = vec![reading(Permission::Allow, "*")];
-    assert!(!reads(None, every_topic, &of_audit));
+    assert!(!reads(None, every_topic, "audit-dead-letters"));
 }
 
 #[test]

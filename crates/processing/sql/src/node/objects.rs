@@ -49,7 +49,11 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
         dead_letters: Vec::from_iter(spec.dead_letter_topic()),
         ..Footprint::named(name)
     };
-    footprint.outputs.extend(spec.late_topic.clone());
+    if let Some(late) = &spec.late_topic {
+        footprint.outputs.push(late.clone());
+        let inputs = spec.inputs().iter();
+        footprint.copies = inputs.map(|input| (late.clone(), input.clone())).collect();
+    }
     if let Some(view) = &spec.view {
         footprint.owned = footprint.outputs.clone();
         let rows = view.key_schema.as_ref().map_or(ADDED_ROWS, |_| KEYED_ROWS);

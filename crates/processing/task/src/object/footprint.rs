@@ -39,6 +39,9 @@ pub struct Footprint {
     pub chosen: Vec<String>,
     /// Topics that get the records on which it fails.
     pub dead_letters: Vec<String>,
+    /// Outputs that get records of other topics unchanged, such as late rows, each with the name or
+    /// pattern of such a topic.
+    pub copies: Vec<(String, String)>,
     /// Topics that are deleted with it. The name of the first one must be free for it.
     pub owned: Vec<String>,
     /// Properties that it needs in these topics. The node refuses options that take one away.
@@ -83,6 +86,22 @@ impl Footprint {
     /// Returns the outputs and the dead-letter topics.
     pub fn writes(&self) -> impl Iterator<Item = &String> {
         self.outputs.iter().chain(&self.dead_letters)
+    }
+
+    /// Returns [`Self::copies`] with the dead-letter topics. The dead letters of a source are records
+    /// of its outputs.
+    #[must_use]
+    pub fn all_copies(&self) -> Vec<(String, String)> {
+        let origins = if self.inputs.is_empty() {
+            self.all_outputs()
+        } else {
+            self.inputs.clone()
+        };
+        let mut all = self.copies.clone();
+        for topic in &self.dead_letters {
+            all.extend(origins.iter().map(|it| (topic.clone(), it.clone())));
+        }
+        all
     }
 
     /// Returns whether a topic is among [`Self::writes`], or has one of its prefixes.
