@@ -11,6 +11,7 @@ mod message;
 mod move_tasks;
 mod mover;
 mod receive;
+pub mod retention;
 mod send;
 mod settle;
 mod tags;

@@ -55,6 +55,9 @@ pub struct Redrive {
     pub receives_max: i16,
     /// Topic of the dead-letter queue.
     pub topic: String,
+    /// Size from which that topic takes no dead letters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_max: Option<u64>,
 }
 
 /// Answer to a [`Receive`].
@@ -148,6 +151,9 @@ pub struct QueueCounts {
     /// Offset from which on messages wait, for each partition that has some.
     #[serde(default)]
     pub first_waiting: Vec<(TopicPartition, Offset)>,
+    /// Offset below which all messages are deleted, for each partition.
+    #[serde(default)]
+    pub starts: Vec<(TopicPartition, Offset)>,
     /// Messages that a request can get.
     pub waiting: u64,
     /// Messages that were delivered and are still hidden.

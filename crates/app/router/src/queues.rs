@@ -136,6 +136,7 @@ impl Queues for Router {
             let call = CountMessages(Part::new(queue, partition));
             let counts = self.at_leader(partition, &call).await?;
             total.first_waiting.extend(counts.first_waiting);
+            total.starts.extend(counts.starts);
             total.waiting += counts.waiting;
             total.in_flight += counts.in_flight;
             total.expired += counts.expired;

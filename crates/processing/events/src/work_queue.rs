@@ -24,6 +24,9 @@ pub struct WorkQueue {
     pub message_bytes_max: u32,
     /// Retention of its own topic.
     pub retention_seconds: Option<i64>,
+    /// Set if no user has chosen the retention, which then ends when the queue gets dead letters.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_default_retention: bool,
     pub redrive: Option<RedrivePolicy>,
     /// The policy as a client of SQS has written it. Terraform compares the text.
     pub redrive_text: Option<String>,
@@ -49,6 +52,8 @@ pub struct RedrivePolicy {
 impl WorkQueue {
     /// SQS's limit of a message, and of all messages of a request.
     pub const MESSAGE_BYTES_MAX: u32 = 1 << 20;
+    /// SQS's default retention.
+    pub const RETENTION_SECONDS: i64 = 4 * 86_400;
 
     /// Creates a queue with SQS's defaults.
     #[must_use]
@@ -62,7 +67,8 @@ impl WorkQueue {
             delay_seconds: 0,
             wait_seconds: 0,
             message_bytes_max: Self::MESSAGE_BYTES_MAX,
-            retention_seconds: Some(4 * 86_400),
+            retention_seconds: Some(Self::RETENTION_SECONDS),
+            has_default_retention: false,
             redrive: None,
             redrive_text: None,
             redrive_allow_policy: None,

@@ -44,7 +44,7 @@ CREATE STREAM s WITH (lateness = '1 second') AS SELECT date_trunc('hour', at) AS
 ";
 const OF_RULE: &str = "rules.orders.dead-letters";
 /// The topic of each kind, with the number of its dead letters or late rows.
-const KEPT: [(&str, &str); 8] = [
+const KEPT: [(&str, &str); 9] = [
     ("unfiltered", "1"),
     ("numbers-dead-letters", "1"),
     (OF_RULE, "2"),
@@ -53,6 +53,7 @@ const KEPT: [(&str, &str); 8] = [
     ("total-dead-letters", "1"),
     ("v-late", "1"),
     ("s-late", "1"),
+    ("queue.jobs-dead", "1"),
 ];
 
 #[test]
@@ -69,6 +70,7 @@ fn dead_letters_and_late_rows_of_every_kind_outlive_their_input() {
     write(&folder, "reminders.delayed", &bad_time);
     // A generator has no bad records.
     write(&folder, "numbers-dead-letters", &json!([{"value": "x"}]));
+    assert!(moves(&folder, "jobs", "job"));
     for day in [2, 1] {
         folder.rows(&format!("INSERT INTO t VALUES ('2020-01-0{day}')"));
         run(&folder, "wait");
@@ -87,6 +89,7 @@ fn dead_letters_and_late_rows_of_every_kind_outlive_their_input() {
         let bytes = if is_late { "1073741824" } else { "-1" };
         assert_eq!(configs["retention.bytes"], bytes, "{topic}");
     }
+    folder.expect("queue redrive jobs-dead", 0, &["1 message moved"]);
     a_redelivery_says_what_it_sends(&folder);
     for name in ["v", "s"] {
         let lower = format!("topic alter {name}-late -c retention.bytes=0");
@@ -95,6 +98,71 @@ fn dead_letters_and_late_rows_of_every_kind_outlive_their_input() {
             let described = folder.get(&format!("/v1/streams/{name}"));
             (described["status"]["query"]["late_rows_deleted"] == 1).then_some(())
         });
+    }
+}
+
+/// Sends a message that fails once, and returns whether it has left its queue.
+fn moves(folder: &Folder<'_>, queue: &str, message: &str) -> bool {
+    run(folder, &format!("queue send {queue} {message}"));
+    let receive = format!("queue receive {queue} --wait 0s");
+    folder.expect(&receive, 0, &[message]);
+    !folder.expect(&receive, 0, &[]).contains(message)
+}
+
+#[test]
+fn a_dead_letter_queue_has_a_retention_only_if_a_user_sets_one() {
+    let node = Node::start(&SETTINGS);
+    let folder = empty(&node);
+    // The commands before and after the policy, and the resulting retention.
+    let cases = [
+        ("queue create @", "", None),
+        ("queue create @ --retention 4d", "", Some(345_600)),
+        ("queue create @;queue alter @ --delay 1s", "", None),
+        ("queue create @;queue alter @ --retention 1m", "", Some(60)),
+        (
+            "queue create @;topic alter queue.@ -c retention.ms=60000",
+            "",
+            Some(60),
+        ),
+        ("queue create @", "queue alter @ --retention 1m", Some(60)),
+        ("queue create @", "queue delete @;queue create @", None),
+        ("queue create @", "queue delete of-@", None),
+    ];
+    for (index, (before, after, expected)) in cases.into_iter().enumerate() {
+        let name = format!("q{index}");
+        let policy = "queue create of-@;queue alter of-@ --dead-letter-queue @";
+        let lines = format!("{before};{policy};{after}").replace('@', &name);
+        for line in lines.split_terminator(';') {
+            run(&folder, line);
+        }
+        let queue = folder.get(&format!("/v1/queues/{name}"));
+        assert_eq!(queue["retention_seconds"], json!(expected), "{lines}");
+    }
+    assert_eq!(folder.get("/v1/queues/of-q0")["retention_seconds"], 345_600);
+}
+
+#[test]
+fn a_full_dead_letter_queue_takes_no_more_until_its_messages_are_deleted() {
+    let node = Node::start(&[&SETTINGS[..], &["task.dead.letters.bytes=7500"]].concat());
+    let folder = empty(&node);
+    run(&folder, "queue create dead");
+    run(&folder, "queue create repaired");
+    let policy = "--visibility 0s --dead-letter-queue dead --max-receives 1";
+    run(&folder, &format!("queue create jobs {policy}"));
+    for remedy in [
+        "queue redrive dead --to repaired",
+        "queue purge dead --yes",
+        "queue receive dead -n 10 --delete",
+    ] {
+        assert!(moves(&folder, "jobs", &"x".repeat(10_000)), "{remedy}");
+        assert!(!moves(&folder, "jobs", "second"), "{remedy}");
+        let problem = folder.get("/v1/queues/jobs")["problem"].to_string();
+        assert!(problem.contains("is full"), "{problem}");
+        run(&folder, remedy);
+        run(&folder, "queue receive jobs --wait 0s");
+        let queue = folder.get("/v1/queues/jobs");
+        let found = json!([queue["waiting"], queue["dead"], queue["problem"]]);
+        assert_eq!(found, json!([0, 1, null]), "{remedy}");
     }
 }
 

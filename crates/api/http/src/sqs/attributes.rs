@@ -38,6 +38,7 @@ pub fn apply(mut spec: WorkQueue, given: &BTreeMap<String, String>) -> Answer<Wo
             "DelaySeconds" => spec.delay_seconds = number(DELAY_SECONDS)?,
             "ReceiveMessageWaitTimeSeconds" => spec.wait_seconds = number(WAIT_SECONDS)?,
             "MaximumMessageSize" => spec.message_bytes_max = number(MESSAGE_BYTES)?,
+            RETENTION if value.is_empty() => {}
             RETENTION => spec.retention_seconds = Some(number(RETENTION_SECONDS)?.into()),
             "RedrivePolicy" => {
                 spec.redrive = redrive_policy(value)?;

@@ -3,7 +3,7 @@
 
 use super::attributes::{self, RETENTION};
 use super::management::check_name;
-use super::{Call, Service};
+use super::{Call, Service, retention};
 use crate::api::Api;
 use crate::aws::Arn;
 use crate::middleware::authentication::Peer;
@@ -38,7 +38,7 @@ pub fn routes() -> Api {
 }
 
 /// Checks the name and the spec of a queue, and returns the spec with all defaults.
-pub fn complete(name: &str, spec: &Value) -> ApiResult<QueueSpec> {
+pub fn complete(node: &Node, name: &str, spec: &Value) -> ApiResult<QueueSpec> {
     check_name(name)?;
     let spec: QueueSpec = parse_spec(spec)
         .map_err(|error| invalid(format!("the spec of the queue is invalid: {error}")))?;
@@ -47,7 +47,9 @@ pub fn complete(name: &str, spec: &Value) -> ApiResult<QueueSpec> {
             "queue {name:?} has max_receives, so it needs a dead_letter_queue"
         )));
     }
-    let queue = attributes::apply(WorkQueue::new(0, ""), &attributes_of(&spec))?;
+    let mut defaults = WorkQueue::new(0, "");
+    defaults.retention_seconds = retention::default_seconds(node, name);
+    let queue = attributes::apply(defaults, &attributes_of(&spec))?;
     Ok(QueueSpec::from(&queue))
 }
 
@@ -63,7 +65,11 @@ async fn create(
         ));
     }
     let name = request.name;
-    let attributes = attributes_of(&complete(&name, &request.spec)?);
+    let spec = complete(&node, &name, &request.spec)?;
+    let mut attributes = attributes_of(&spec);
+    if spec.topic.is_none() && request.spec["retention_seconds"].is_null() {
+        attributes.insert(RETENTION.to_owned(), String::new());
+    }
     let operation = if request.replace && Queue::find(&node, &name).is_some() {
         "SetQueueAttributes"
     } else {

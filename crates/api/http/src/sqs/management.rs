@@ -5,10 +5,10 @@
 //! removes it last. So an interrupted change leaves no queue, and its repetition completes it.
 //! The controller also completes an interrupted deletion.
 
-use super::attributes::{self, COUNT_PREFIX, RETENTION};
+use super::attributes::{self, COUNT_PREFIX};
 use super::error::{missing, no_fifo, unknown_operation};
 use super::move_tasks::MoveTasks;
-use super::{Answer, AwsError, Call, DESCRIBE, is_identifier, name_in};
+use super::{Answer, AwsError, Call, DESCRIBE, is_identifier, name_in, retention};
 use crate::aws::paging::Listing;
 use crate::ports::Node;
 use crate::v1::queues::{Counts, Queue};
@@ -121,6 +121,8 @@ impl Call {
         let defaults = WorkQueue::new(document.spec.id, &document.spec.receipt_key);
         let mut spec = attributes::apply(defaults, &input.attributes)?;
         spec.tags.clone_from(&input.tags);
+        let given_retention = retention::given(&input.attributes);
+        self.complete_retention(&document.name, &mut spec, given_retention.unwrap_or(""));
         if let Some(topic) = &spec.topic {
             self.caller.require(Right::Read(topic))?;
             if is_internal(topic) || self.node.topics.topic(topic).is_none() {
@@ -146,12 +148,13 @@ impl Call {
         self.caller.check(&self.caller.owning(target, &owned))?;
         self.check_redrive(&document.name, &spec)?;
         self.set_start(&document.name, &spec).await?;
+        self.keep_dead_letters(&spec).await?;
         let mut configs = topic_options(spec.retention_seconds);
         let takes_over = spec.topic.is_none() && self.node.topics.is_copy(&name);
         // The queue exists as soon as it has its document and its topic, so the options come first.
         if takes_over {
             // The default retention could delete messages that the source has kept.
-            if !input.attributes.keys().any(|name| name.trim() == RETENTION) {
+            if given_retention.is_none() {
                 configs.remove("retention.ms");
             }
             self.set_topic_options(&name, configs.clone()).await?;
@@ -173,7 +176,7 @@ impl Call {
         Ok(())
     }
 
-    async fn set_topic_options(
+    pub(super) async fn set_topic_options(
         &self,
         topic: &str,
         options: BTreeMap<String, String>,
@@ -212,7 +215,7 @@ impl Call {
         let topic = WorkQueue::own_topic(name_in(&input.queue_url)?);
         self.caller.require(Right::AlterConfigs(&topic))?;
         let mut document = self.queue(&input.queue_url, DESCRIBE).await?.document;
-        let spec = attributes::apply(document.spec.clone(), &input.attributes)?;
+        let mut spec = attributes::apply(document.spec.clone(), &input.attributes)?;
         if spec.topic != document.spec.topic {
             let reason = "it can't be changed; create another queue";
             return Err(attributes::invalid("Topic", reason));
@@ -228,10 +231,17 @@ impl Call {
         if spec.delay_seconds > 0 {
             self.require_no_rule(&document.name, "have DelaySeconds")?;
         }
+        if sets_policy {
+            self.keep_dead_letters(&spec).await?;
+        }
+        let given_retention = retention::given(&input.attributes);
+        if let Some(given) = given_retention {
+            self.complete_retention(&document.name, &mut spec, given);
+        }
         document.spec = spec;
         self.caller.amend_document(&mut document).await?;
-        if input.attributes.keys().any(|name| name.trim() == RETENTION) {
-            let options = retention_options(document.spec.retention_seconds);
+        if given_retention.is_some() {
+            let options = retention::options(document.spec.retention_seconds);
             self.set_topic_options(&topic, options.into()).await?;
         }
         Ok(json!({}))
@@ -247,7 +257,9 @@ impl Call {
             if let Some(delay) = queue.delay(&node) {
                 node.host.purge(&delay).await?;
             }
-            node.queues.purge(&queue.reference()).await
+            node.queues.purge(&queue.reference()).await?;
+            queue.make_room(&node).await;
+            Ok(())
         };
         self.caller
             .perform("purge", Target::new("queue", name), work)
@@ -426,14 +438,8 @@ pub(super) fn topic_options(retention_seconds: Option<i64>) -> BTreeMap<String, 
     let fixed = TOPIC_OPTIONS.map(|(name, value)| (name.to_owned(), value.to_owned()));
     fixed
         .into_iter()
-        .chain(retention_options(retention_seconds))
+        .chain(retention::options(retention_seconds))
         .collect()
-}
-
-/// Retention removes whole segments, so a record stays on disk for one to two of its periods.
-fn retention_options(seconds: Option<i64>) -> [(String, String); 2] {
-    let milliseconds = seconds.map_or(i64::MAX, |seconds| seconds * 1_000);
-    ["retention.ms", "segment.ms"].map(|name| (name.to_owned(), milliseconds.to_string()))
 }
 
 /// Accepts that a concurrent deletion was faster.

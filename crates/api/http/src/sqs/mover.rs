@@ -158,6 +158,7 @@ impl Mover {
             .queues
             .settle(&self.queue.reference(), &changes)
             .await?;
+        self.queue.make_room(&self.node).await;
         let refused = copied?;
         task.moved += (changes.len() - refused.len()) as u64;
         if let Some(error) = refused.values().next() {

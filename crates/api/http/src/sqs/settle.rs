@@ -92,6 +92,9 @@ impl Call {
             .queues
             .settle(&queue.reference(), &changes)
             .await?;
+        if changes.iter().any(|(_, change)| *change == Settle::Delete) {
+            queue.make_room(&self.node).await;
+        }
         let sent = (results.iter_mut().zip(entries)).filter(|(result, _)| result.is_ok());
         for ((result, entry), outcome) in sent.zip(outcomes) {
             match outcome {

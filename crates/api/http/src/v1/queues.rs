@@ -155,9 +155,11 @@ impl Queue {
         if self.lost_right(node).is_some() {
             return None;
         }
+        let target = self.dead_letter_queue(node)?;
         Some(Redrive {
             receives_max: i16::try_from(policy.receives_max).ok()?,
-            topic: self.dead_letter_queue(node)?.topic,
+            bytes_max: target.bytes_max(node),
+            topic: target.topic,
         })
     }
 
@@ -235,6 +237,14 @@ impl Queue {
                 }
             }
             _ => {}
+        }
+        if let Some(target) = self.dead_letter_queue(node)
+            && target.is_full(node).await
+        {
+            problem = Some(format!(
+                "its dead-letter queue is full (task.dead.letters.bytes), so its messages are delivered without a limit: run `millstream queue redrive {0}` or `millstream queue purge {0}`",
+                target.document.name
+            ));
         }
         if let Some(reason) = self.lost_right(node) {
             problem = Some(format!(

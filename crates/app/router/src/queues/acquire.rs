@@ -9,6 +9,7 @@ use bytes::Bytes;
 use millstream_coordinator::group::share::Message;
 use millstream_operations::{
     Delivery, MESSAGE_ID_HEADER, MESSAGE_SENT_HEADER, MESSAGE_SOURCE_HEADER, Receipt, Receive,
+    Redrive,
 };
 use millstream_partition::PartitionHandle;
 use millstream_peer::{Api, Call};
@@ -255,7 +256,7 @@ impl Taking<'_> {
                 continue;
             };
             if let Some(policy) = redrive.filter(|policy| message.count >= policy.receives_max) {
-                let Err(error) = self.copy_to(&policy.topic, &window.records, index).await else {
+                let Err(error) = self.copy_to(policy, &window.records, index).await else {
                     open.state.lock().remove(offset);
                     continue;
                 };
@@ -297,8 +298,14 @@ impl Taking<'_> {
     }
 
     /// Appends a dead letter. It gets the current time, so that retention does not delete it at once.
-    async fn copy_to(&self, topic: &str, records: &Columns, index: usize) -> Result<(), Error> {
-        let target = self.node.quorum.image().topic_id(topic);
+    async fn copy_to(
+        &self,
+        policy: &Redrive,
+        records: &Columns,
+        index: usize,
+    ) -> Result<(), Error> {
+        let topic = policy.topic.as_str();
+        let target = Topics::topic(self.node, topic);
         let target = target.ok_or_else(|| {
             Error::new(
                 ErrorKind::NotFound,
@@ -306,6 +313,13 @@ impl Taking<'_> {
             )
         })?;
         self.node.check_writable(topic)?;
+        if let Some(bytes_max) = policy.bytes_max
+            && self.node.readable_bytes(&target).await >= bytes_max
+        {
+            let message =
+                format!("topic {topic:?} is full: task.dead.letters.bytes is {bytes_max}");
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        }
         let part = &self.call.part;
         let (id, sent_at) = identity(part.partition, records, index);
         let added = [
@@ -326,7 +340,7 @@ impl Taking<'_> {
             records.values.get(index),
             headers,
         );
-        let partition = TopicPartition::new(target, PartitionIndex(0));
+        let partition = TopicPartition::new(target.id, PartitionIndex(0));
         Topics::append(self.node, partition, &letter)
             .await
             .map(drop)

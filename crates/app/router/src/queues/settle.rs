@@ -59,6 +59,7 @@ impl Call for CountMessages {
 
     async fn run(&self, node: &Router) -> Result<QueueCounts, Failure> {
         let (open, log) = node.open_queue(&self.0).await?;
+        let start = Offset(open.state.lock().start());
         // Otherwise each load would report the same expired messages.
         node.store_queue(&open).await?;
         let (end, delivered, visible) = {
@@ -74,6 +75,7 @@ impl Call for CountMessages {
         let first = returned.or((unread.records > 0).then_some(end));
         Ok(QueueCounts {
             first_waiting: Vec::from_iter(first.map(|first| (self.0.partition, Offset(first)))),
+            starts: vec![(self.0.partition, start)],
             waiting: unread.records + visible,
             in_flight: delivered - visible,
             expired: open.count_expired(0, node.runtime.clock.elapsed()),

@@ -241,6 +241,7 @@ async fn a_message_moves_with_its_identity_once_the_target_exists() {
         redrive: Some(Redrive {
             receives_max: 1,
             topic: "dead".to_owned(),
+            bytes_max: None,
         }),
         ..request(10, 0, 0)
     };

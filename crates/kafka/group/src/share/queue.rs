@@ -279,7 +279,9 @@ impl QueuePartition {
         self.stored_version = self.stored_version.max(version);
     }
 
-    fn start(&self) -> i64 {
+    /// Returns the first offset that is not completed.
+    #[must_use]
+    pub fn start(&self) -> i64 {
         self.messages.keys().next().copied().unwrap_or(self.end)
     }
 

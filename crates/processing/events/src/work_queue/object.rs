@@ -28,7 +28,7 @@ pub struct QueueSpec {
     pub wait_seconds: Option<u32>,
     /// Maximum size of a message; 1 MiB by default.
     pub message_bytes_max: Option<u32>,
-    /// Age in seconds at which a message is dropped; 4 days by default.
+    /// Age in seconds at which a message is dropped; 4 days by default, and never in a dead-letter queue.
     pub retention_seconds: Option<i64>,
     /// Queue that gets a message after `max_receives` deliveries.
     pub dead_letter_queue: Option<String>,

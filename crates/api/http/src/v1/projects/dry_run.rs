@@ -334,7 +334,7 @@ impl<'a> Trial<'a> {
     }
 
     fn try_queue(&mut self, spec: &Value) -> ApiResult<()> {
-        let spec = complete_queue(&self.change.name, spec)?;
+        let spec = complete_queue(self.node, &self.change.name, spec)?;
         if !self.compare(&json!(spec)) {
             return Ok(());
         }
