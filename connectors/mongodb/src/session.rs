@@ -182,7 +182,31 @@ impl Session {
         Some(())
     }
 
+    /// The stream shows `$rename` as an update that removes one field and sets another.
+    fn decode_renames(&mut self, table: &TableName, event: &RawDocument) {
+        let fields = |list: &str| {
+            let paths = event.get_array(list).into_iter().flatten();
+            let paths = paths.filter_map(|path| path.ok()?.as_str());
+            Vec::from_iter(paths.map(str::to_owned))
+        };
+        let is_excluded = |field: &str| self.scope.excludes(table, field);
+        let Some(old) = fields("removed").into_iter().find(|it| is_excluded(it)) else {
+            return;
+        };
+        for path in fields("set") {
+            let new = path.split('.').next().unwrap_or_default();
+            if !is_excluded(new) {
+                self.ready.push_back(Event::Renamed {
+                    table: table.clone(),
+                    old: old.clone(),
+                    new: new.to_owned(),
+                });
+            }
+        }
+    }
+
     fn decode_change(&mut self, name: TableName, kind: &str, event: &RawDocument) -> Option<()> {
+        self.decode_renames(&name, event);
         let field = if kind == "delete" {
             "documentKey"
         } else {

@@ -323,6 +323,8 @@ pub(crate) fn command(filter: &RawDocumentBuf, start: Time, seen: Time) -> RawDo
         "ns": 1,
         "to": 1,
         "fullDocument": 1,
+        "removed": "$updateDescription.removedFields",
+        "set": { "$map": { "input": { "$objectToArray": "$updateDescription.updatedFields" }, "in": "$$this.k" } },
         "documentKey": { "$cond": [is_delete, "$documentKey", "$$REMOVE"] },
     };
     let source = rawdoc! {

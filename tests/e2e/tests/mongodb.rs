@@ -32,6 +32,12 @@ fn lost_history_and_unfit_servers_are_refused() {
     run("refusals");
 }
 
+#[test]
+#[ignore = "needs MongoDB; `cargo xtask test --all` runs it"]
+fn an_excluded_field_does_not_escape_by_a_rename() {
+    run("renames");
+}
+
 fn run(part: &str) {
     let [mongod, python] = programs();
     let folder = server_folder("mongodb");

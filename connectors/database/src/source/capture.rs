@@ -5,9 +5,9 @@ use super::doubt::{ARCHIVE, Doubt, RESTARTED, REWRITTEN};
 use super::layout::Layout;
 use super::outline::hash;
 use super::position::{Coverage, Hold, Stage, TablePosition};
-use super::schemas::{Schemas, left_out};
+use super::schemas::{Schemas, left_out, renamed};
 use super::{Column, Database, Format, Scope, Table, TableName};
-use millstream_connect::{ErrorPolicy, OperatorError, SourceContext, TableProgress};
+use millstream_connect::{ErrorPolicy, OperatorError, SourceContext, SourceHandle, TableProgress};
 use millstream_record::Columns;
 use millstream_schema::value_subject;
 use millstream_task::TopicCopy;
@@ -98,6 +98,10 @@ impl Capture {
                 let schema = context.schemas.latest(&subject);
                 let is_first =
                     !(has_records || stored.is_none() && existing.is_some() && schema.is_some());
+                let renamed = match &stored {
+                    Some(stored) => stored.renamed.clone(),
+                    None => (schema.as_ref().and_then(|it| renamed(&it.text))).unwrap_or_default(),
+                };
                 let (excluded, excluded_ids) = match &stored {
                     Some(stored) => (stored.excluded.clone(), stored.excluded_ids.clone()),
                     None => (schema.and_then(|it| left_out(&it.text))).unwrap_or_default(),
@@ -114,6 +118,7 @@ impl Capture {
                     is_limited: stored.as_ref().is_some_and(|stored| stored.is_limited),
                     excluded,
                     excluded_ids,
+                    renamed,
                     ..TablePosition::default()
                 };
                 if !opening.wants_snapshot || is_keyless && has_records {
@@ -177,6 +182,7 @@ impl Capture {
         let parts = std::mem::take(&mut table.parts);
         (table.left_out).retain(|name, _| scope.excludes(&self.name, name));
         (table.left_out_ids).retain(|name, _| scope.excludes(&self.name, name));
+        table.renamed.clone_from(&self.position.renamed);
         let excluded = table.left_out.clone();
         let excluded_ids = table.left_out_ids.clone();
         let mut gaps = std::mem::take(&mut table.gaps);
@@ -287,13 +293,16 @@ impl Capture {
 
     /// Returns the position to store. Without [`Self::unchanged`], a sweep would delete the rows of
     /// these keys, so another session must begin the snapshot again.
-    pub fn stored(&self, has_safe_defaults: bool) -> TablePosition {
+    pub fn stored(&self, handle: &SourceHandle) -> TablePosition {
         let mut position = self.position.clone();
         if self.unchanged.is_some() {
             position.stage = Stage::Start;
             position.copied = 0;
         }
-        if !has_safe_defaults {
+        if !handle.has_tables() {
+            position.renamed.clear();
+        }
+        if !handle.has_safe_defaults() {
             position.excluded.clear();
             position.excluded_ids.clear();
         }

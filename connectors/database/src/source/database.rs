@@ -142,6 +142,12 @@ pub enum Event<P> {
     Reshape(TableName),
     /// Rows of a table may have changed without events, for this reason. See [`doubt`](super::doubt).
     Doubt(TableName, String),
+    /// The next change removes the excluded field `old` from a document, and sets the field `new`.
+    Renamed {
+        table: TableName,
+        old: String,
+        new: String,
+    },
     /// The next change needs a new call of [`Database::tables`].
     CatalogChanged,
     /// A transaction ended, even one without changes of the selected tables.

@@ -2,7 +2,7 @@
 
 use super::doubt::{ARCHIVE, Doubt, MORE, RESTARTED, UNCOPIED};
 use super::outline::Outline;
-use super::renames::is_rename;
+use super::renames::{RENAMED, is_rename};
 use super::{Database, Settings, TableName};
 use millstream_connect::{Error, Phase, SourceProgress, TableProgress};
 use millstream_types::ErrorKind;
@@ -98,6 +98,9 @@ pub(super) struct TablePosition {
     /// The same part of [`Table::left_out_ids`](super::Table::left_out_ids).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub excluded_ids: BTreeMap<String, u32>,
+    /// See [`Table::renamed`](super::Table::renamed).
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub renamed: BTreeMap<String, Option<String>>,
     /// Changes since the last snapshot after which the topic may differ from the table. Each waits
     /// for its repair, or for a user.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -371,12 +374,22 @@ pub(super) fn accept<D: Database>(
         let scheduled = table.doubts.iter().filter(|it| table.repairs(it));
         table.doubts = scheduled.cloned().collect();
         table.uncompared = None;
+        let is_kept = |it: &&String| *it == RENAMED;
+        let kept = table.accepted.iter().find(is_kept).cloned();
+        table.accepted = table
+            .gaps
+            .iter()
+            .cloned()
+            .chain(archive)
+            .chain(kept)
+            .collect();
         // Only a user who names the table says that its excluded column was not renamed.
         if !tables.is_empty() && is_rename(table.hold.as_ref()) {
             table.excluded.clear();
             table.excluded_ids.clear();
+            table.renamed.values_mut().for_each(|old| *old = None);
+            table.accepted.push(RENAMED.to_owned());
         }
-        table.accepted = table.gaps.iter().cloned().chain(archive).collect();
         position.incomplete_topics.remove(&table.topic_id);
         if table.hold == Some(Hold::Missing) && !named.iter().any(|it| it.to_string() == name) {
             position.tables.remove(&name);

@@ -315,6 +315,7 @@ impl<D: Database> Session<D> {
                     self.doubt(index, &change);
                 }
             }
+            Event::Renamed { table, old, new } => self.hold_renamed(&table, old, new).await?,
             Event::CatalogChanged => self.check_catalog().await?,
             Event::Commit(log) => {
                 self.log = log;
@@ -438,8 +439,12 @@ impl<D: Database> Session<D> {
     fn take_batch(&mut self) -> SourceBatch {
         self.context.handle.report(self.progress());
         let has_safe_defaults = self.context.handle.has_safe_defaults();
-        let tables = (self.captures.iter())
-            .map(|capture| (capture.name.to_string(), capture.stored(has_safe_defaults)));
+        let tables = (self.captures.iter()).map(|capture| {
+            (
+                capture.name.to_string(),
+                capture.stored(&self.context.handle),
+            )
+        });
         let incomplete = (self.captures.iter())
             .filter(|capture| has_safe_defaults && capture.position.is_incomplete())
             .filter_map(|Capture { position, name, .. }| {

@@ -4,19 +4,70 @@
 use super::capture::Capture;
 use super::position::Hold;
 use super::schemas::{Schemas, left_out};
-use super::{Scope, Table};
+use super::{Scope, Table, TableName};
 use millstream_connect::SourceContext;
 use millstream_schema::value_subject;
+use std::collections::BTreeMap;
 
-/// Part of the stored reason of a hold, which marks it as one that `connector accept` ends.
-const RENAMED: &str = "of `exclude_columns` under a new name";
+/// Part of the stored reason of a hold, which marks it as one that `connector accept` ends. Among the
+/// accepted warnings of a new table, it says that the table is no renamed one.
+pub(super) const RENAMED: &str = "of `exclude_columns` under a new name";
 
 /// Returns whether a table is held back for a column that may have been renamed.
 pub(super) fn is_rename(hold: Option<&Hold>) -> bool {
     matches!(hold, Some(Hold::Definition(reason)) if reason.contains(RENAMED))
 }
 
+/// A table with excluded columns that was captured, and that the catalog lacks now.
+pub(super) struct Former {
+    pub name: TableName,
+    /// `None` if neither a position nor its schema has its id.
+    pub id: Option<u64>,
+    /// Names of the captured columns, which stand for a missing `id`.
+    pub columns: Vec<String>,
+    pub excluded: BTreeMap<String, usize>,
+    pub excluded_ids: BTreeMap<String, u32>,
+}
+
+impl Former {
+    /// Returns the reason why a new table may be this one, and show an excluded column.
+    pub fn renamed_table(&self, connector: &str, scope: &Scope, table: &Table) -> Option<String> {
+        let has_columns = || self.columns.iter().all(|it| table.column(it).is_some());
+        if !self.id.map_or_else(has_columns, |id| id == table.id) {
+            return None;
+        }
+        let is_shown = |old: &&str| match (self.excluded_ids.get(*old), self.excluded.get(*old)) {
+            (Some(id), _) => table.columns.iter().any(|it| it.id == *id),
+            (None, Some(place)) => !table.left_out.values().any(|it| it == place),
+            // The field of a document is no column.
+            (None, None) => table.id != 0 && !scope.excludes(&table.name, old),
+        };
+        let names = self.excluded.keys().map(String::as_str);
+        let names = names.filter(|old| scope.excludes(&self.name, old));
+        let fields = scope
+            .excluded(&self.name)
+            .filter(|_| self.excluded.is_empty());
+        let old = names.chain(fields).find(is_shown)?;
+        Some(format!(
+            "it may be the missing table {}, and have its column {old:?} {RENAMED}: add the present names to that setting, or run `millstream connector accept {connector} {}` to capture all columns",
+            self.name, table.name
+        ))
+    }
+}
+
 impl Capture {
+    /// Returns the reason why a field of a document may be an excluded one.
+    pub(super) fn renamed_field(&self, connector: &str, scope: &Scope) -> Option<String> {
+        self.position.renamed.iter().find_map(|(new, old)| {
+            let old = old.as_ref()?;
+            let is_shown = scope.excludes(&self.name, old) && !scope.excludes(&self.name, new);
+            is_shown.then(|| format!(
+                "its field {new:?} may be the field {old:?} {RENAMED}, because one update has replaced the one by the other: add the new name to that setting, or run `millstream connector accept {connector} {}` to capture it",
+                self.name
+            ))
+        })
+    }
+
     /// Returns the reason why `table`, the new description of this one, may show an excluded column.
     pub(super) fn renamed_column(
         &self,
@@ -61,26 +112,15 @@ impl Capture {
         })
     }
 
-    /// Returns the reason why a new table may be this missing one, and show an excluded column.
-    pub(super) fn renamed_table(
-        &self,
-        context: &SourceContext,
-        scope: &Scope,
-        table: &Table,
-    ) -> Option<String> {
-        if self.position.table_id != table.id {
-            return None;
+    /// Describes this table, which the catalog lacks.
+    pub(super) fn former(&self) -> Former {
+        Former {
+            name: self.name.clone(),
+            id: Some(self.position.table_id),
+            columns: Vec::new(),
+            excluded: self.position.excluded.clone(),
+            excluded_ids: self.position.excluded_ids.clone(),
         }
-        let is_shown = |old: &str, place: &usize| match self.excluded_id(old, table) {
-            Some(id) => table.columns.iter().any(|it| it.id == id),
-            None => !table.left_out.values().any(|it| it == place),
-        };
-        let (old, _) = (self.position.excluded.iter())
-            .find(|(old, place)| scope.excludes(&self.name, old) && is_shown(old, place))?;
-        Some(format!(
-            "it may be the missing table {0} under a new name, with the column {old:?} of `exclude_columns`: add the present name of that column to the setting, or run `millstream connector accept {1} {0}` to capture all columns",
-            self.name, context.connector
-        ))
     }
 
     /// Returns the id of an excluded column, unless `table` has replaced the one that had it.

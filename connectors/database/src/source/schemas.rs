@@ -3,7 +3,8 @@
 //! The objects are closed, so that the registry accepts a new column. A dropped column stays as a
 //! deprecated property, because older records have it and views may select it.
 
-use super::{Column, Encoding, Format, Scope, Table, Type, debezium};
+use super::renames::Former;
+use super::{Column, Encoding, Format, Scope, Table, TableName, Type, debezium};
 use millstream_connect::changes::TRANSFORMED;
 use millstream_connect::{OperatorError, SourceContext};
 use millstream_schema::{Comparison, SchemaType, key_subject, keyword, value_subject};
@@ -13,6 +14,41 @@ use std::collections::BTreeMap;
 const FORMAT_KEYWORD: &str = "millstream.format";
 /// Keyword with [`Table::left_out`] and [`Table::left_out_ids`], which must outlast a reset.
 const LEFT_OUT_KEYWORD: &str = "millstream.left_out";
+/// Keyword with [`Table::id`] of a table that has such columns. It recognizes the table after a rename.
+const TABLE_ID_KEYWORD: &str = "millstream.table_id";
+/// Keyword with [`Table::renamed`].
+const RENAMED_KEYWORD: &str = "millstream.renamed";
+
+/// Returns the value of [`Table::renamed`] in a registered schema.
+pub(super) fn renamed(schema: &str) -> Option<BTreeMap<String, Option<String>>> {
+    let mut schema: Value = serde_json::from_str(schema).ok()?;
+    serde_json::from_value(schema.get_mut(RENAMED_KEYWORD)?.take()).ok()
+}
+
+/// Returns the table that a registered schema describes, if it has excluded columns.
+pub(super) fn former_table(text: &str) -> Option<Former> {
+    let (excluded, excluded_ids) = left_out(text)?;
+    let schema: Value = serde_json::from_str(text).ok()?;
+    let properties = properties(text)?.into_iter();
+    let present = properties.filter(|(_, property)| property.get("deprecated").is_none());
+    Some(Former {
+        name: TableName::parse(schema["title"].as_str()?, "")?,
+        id: schema[TABLE_ID_KEYWORD].as_u64(),
+        columns: present.map(|(name, _)| name).collect(),
+        excluded,
+        excluded_ids,
+    })
+}
+
+/// Returns the properties of the columns in a registered schema.
+fn properties(schema: &str) -> Option<Map<String, Value>> {
+    let schema: Value = serde_json::from_str(schema).ok()?;
+    let path = match schema.get(FORMAT_KEYWORD)?.as_str()? {
+        "row" => "/properties",
+        _ => "/properties/after/properties",
+    };
+    schema.pointer(path)?.as_object().cloned()
+}
 
 /// Returns the places and the ids of the excluded columns that a registered schema names.
 pub(super) fn left_out(schema: &str) -> Option<(BTreeMap<String, usize>, BTreeMap<String, u32>)> {
@@ -39,19 +75,11 @@ impl<'a> Schemas<'a> {
         database: &'static str,
         registered: Option<&str>,
     ) -> Self {
-        let properties = || {
-            let schema: Value = serde_json::from_str(registered?).ok()?;
-            let path = match schema.get(FORMAT_KEYWORD)?.as_str()? {
-                "row" => "/properties",
-                _ => "/properties/after/properties",
-            };
-            schema.pointer(path)?.as_object().cloned()
-        };
         Self {
             table,
             format,
             database,
-            registered: properties().unwrap_or_default(),
+            registered: registered.and_then(properties).unwrap_or_default(),
             was_transformed: registered.is_some_and(|text| text.contains(TRANSFORMED)),
         }
     }
@@ -106,7 +134,7 @@ impl<'a> Schemas<'a> {
             context.handle.declare_key(topic, &columns).await?;
         }
         let key = (!self.table.key.is_empty()).then(|| (key_subject(topic), self.key()));
-        let value = self.value(scope, context.is_transformed);
+        let value = self.value(scope, context);
         for (subject, text) in key.into_iter().chain([(value_subject(topic), value)]) {
             let registered = context.schemas.register(&subject, SchemaType::Json, &text);
             registered.await.map_err(|error| {
@@ -125,8 +153,8 @@ impl<'a> Schemas<'a> {
         self.document(&format!(r#"{},"required":{required}"#, closed(properties)))
     }
 
-    fn value(&self, scope: &Scope, is_transformed: bool) -> String {
-        let mut mark = if is_transformed || self.was_transformed {
+    fn value(&self, scope: &Scope, context: &SourceContext) -> String {
+        let mut mark = if context.is_transformed || self.was_transformed {
             format!("{TRANSFORMED},")
         } else {
             String::new()
@@ -134,6 +162,9 @@ impl<'a> Schemas<'a> {
         if !self.table.left_out.is_empty() {
             let left_out = json!([self.table.left_out, self.table.left_out_ids]);
             mark += &format!(r#""{LEFT_OUT_KEYWORD}":{left_out},"#);
+        }
+        if context.handle.has_tables() {
+            mark += &self.rename_keywords();
         }
         let columns = self.table.columns.iter();
         let present = columns.map(|column| (&column.name, self.property(column, true)));
@@ -156,6 +187,19 @@ impl<'a> Schemas<'a> {
         self.document(&format!(
             r#"{mark}"properties":{{"before":{row},"after":{row},"source":{{"type":"object"}},"transaction":{{}},"op":{{"type":"string"}},"ts_ms":{integer},"ts_us":{integer},"ts_ns":{integer}}}"#
         ))
+    }
+
+    fn rename_keywords(&self) -> String {
+        let table = self.table;
+        let mut members = String::new();
+        // The id of a limited table is a hash of its columns.
+        if !table.left_out.is_empty() && table.id != 0 && !table.is_limited {
+            members += &format!(r#""{TABLE_ID_KEYWORD}":{},"#, table.id);
+        }
+        if !table.renamed.is_empty() {
+            members += &format!(r#""{RENAMED_KEYWORD}":{},"#, json!(table.renamed));
+        }
+        members
     }
 
     fn document(&self, members: &str) -> String {

@@ -86,6 +86,9 @@ pub struct Table {
     pub left_out: BTreeMap<String, usize>,
     /// The [`Column::id`] of each of these that has one.
     pub left_out_ids: BTreeMap<String, u32>,
+    /// Fields of documents that an update has set while it removed an excluded field. Each has the
+    /// name of that field, or `None` if a user has accepted it. Only the reader sets this.
+    pub renamed: BTreeMap<String, Option<String>>,
 }
 
 impl Table {

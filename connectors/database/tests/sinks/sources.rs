@@ -263,7 +263,6 @@ async fn excluded_column_does_not_escape_by_a_known_name_a_new_table_or_a_reset(
         shop.until_warning(&format!("{name} is held back")).await;
         assert!(!shop.log(name).contains('7'), "{}", shop.log(name));
     }
-    shop.0.sql("DROP TABLE moved");
     shop.0
         .host
         .reset(&shop.key(), ResetTo::Earliest)
@@ -278,10 +277,13 @@ async fn excluded_column_does_not_escape_by_a_known_name_a_new_table_or_a_reset(
             .any(|it| it.table.ends_with("later") && it.phase == Phase::Streaming)
     };
     shop.until("the new session", has_later).await;
-    for name in ["reused", "traded", "plain"] {
+    for name in ["reused", "traded", "plain", "moved"] {
         shop.until_warning(&format!("{name} is held back")).await;
         assert!(!shop.log(name).contains('7'), "{}", shop.log(name));
     }
+    shop.accept("moved").await;
+    shop.until_value(r#"{"id":2,"n":0,"w":7}"#, || shop.latest("moved"))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

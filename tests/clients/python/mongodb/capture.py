@@ -259,6 +259,35 @@ def collections_():
     print(f"wait took {time.monotonic() - began:.2f} s")
 
 
+def renames():
+    member = Member("member", PORTS[0], "--replSet rs")
+    Node()
+    shop = initiate(member).client.shop
+    for name in ["top", "nested", "unset", "dropped", "former"]:
+        shop[name].insert_many({"_id": at, "hash": "HUSH", "token": "HUSH", "in": {}} for at in range(3))
+    create(f"mongodb://{member.host}/shop", "--set tables=* --set exclude_columns=*.hash,*.token")
+    run("wait connector/shop")
+    shop.top.update_many({}, {"$rename": {"hash": "digest"}})
+    shop.nested.update_many({}, {"$rename": {"hash": "in.hash"}})
+    shop.unset.update_one({"_id": 0}, {"$unset": {"token": 1}, "$set": {"at": 1}})
+    shop.dropped.update_many({}, {"$unset": {"hash": 1}})
+    for is_reset in [False, True]:
+        if is_reset:
+            run("connector reset shop --to earliest --yes")
+        for name in ["top", "nested", "unset"]:
+            until_described(f"shop.{name} is held back")
+        compare(shop, "dropped", hidden={"token": 0})
+        assert "HUSH" not in str([records(name) for name in ["top", "nested", "unset"]])
+    run("connector accept shop unset")
+    shop.unset.update_one({"_id": 1}, {"$unset": {"token": 1}, "$set": {"at": 2}})
+    compare(shop, "unset", hidden={"hash": 0, "token": 0})
+    run("connector create shop --replace --set exclude_columns=*.hash,*.token,top.digest")
+    compare(shop, "top", hidden={"digest": 0, "token": 0})
+    shop.top.rename("moved")
+    until_described("shop.moved is held back")
+    equal(records("moved"), [])
+
+
 def refusals():
     node = Node()
     validate = lambda host, more="": f"connector validate shop --type mongodb-cdc --set url=mongodb://{host}/shop{more}"
@@ -358,4 +387,4 @@ def refusals():
     stops("the replica set is a new one")
 
 
-{"faults": faults, "collections": collections_, "refusals": refusals}[sys.argv[1]]()
+{"faults": faults, "collections": collections_, "renames": renames, "refusals": refusals}[sys.argv[1]]()

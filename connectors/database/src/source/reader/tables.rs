@@ -7,11 +7,18 @@
 use super::Session;
 use crate::source::capture::{Capture, Opening, Outcome};
 use crate::source::position::{Coverage, Hold, Stage, TablePosition};
+use crate::source::renames::{Former, RENAMED};
+use crate::source::schemas::{Schemas, former_table};
+use crate::source::table::topic_name;
 use crate::source::{Database, Refused, Table, TableName};
 use millstream_connect::{ErrorPolicy, OperatorError, Phase, SourceProgress};
+use millstream_schema::value_subject;
 use millstream_types::ErrorKind;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+
+/// Number of entries in [`Table::renamed`]. The accepted ones give way to new ones.
+const RENAMED_FIELDS_MAX: usize = 100;
 
 type Found = Result<Table, Refused>;
 
@@ -207,8 +214,7 @@ impl<D: Database> Session<D> {
                 Err(reason) => self.refusals.push(Refused { name, reason }),
             }
         }
-        let missing =
-            Vec::from_iter((0..self.captures.len()).filter(|it| !present.contains_key(it)));
+        let missing = self.former_tables(&present);
         for index in 0..self.captures.len() {
             match present.remove(&index) {
                 Some(Ok(table)) => self.describe_table(index, table, &missing).await?,
@@ -219,18 +225,86 @@ impl<D: Database> Session<D> {
         Ok(())
     }
 
-    /// `missing` has the indexes of the captures whose tables the catalog lacks.
+    /// Returns the tables that a new one can be under another name. After a reset, or a change of
+    /// `tables`, only the schemas of their topics know them.
+    fn former_tables(&self, present: &HashMap<usize, Found>) -> Vec<Former> {
+        let is_new = |index: &usize| self.captures[*index].position.shape == 0;
+        if self.scope.excluded_columns.is_empty() || !present.keys().any(is_new) {
+            return Vec::new();
+        }
+        let captures = self.captures.iter().enumerate();
+        let missing = captures.filter(|(index, _)| !present.contains_key(index));
+        let prefix = self.settings.prefix.as_ref();
+        let prefix = topic_name(prefix.unwrap_or(&self.context.connector)) + ".";
+        let topics = self.context.handle.topic_names().into_iter();
+        let schemas = (topics.filter(|topic| topic.starts_with(&prefix)))
+            .filter_map(|topic| self.context.schemas.latest(&value_subject(&topic)));
+        let forgotten = (schemas.filter_map(|schema| former_table(&schema.text)))
+            .filter(|former| !self.by_name.contains_key(&former.name));
+        missing
+            .map(|(_, it)| it.former())
+            .chain(forgotten)
+            .collect()
+    }
+
+    /// Holds a table back whose field `new` may be the excluded field `old`.
+    pub(super) async fn hold_renamed(
+        &mut self,
+        name: &TableName,
+        old: String,
+        new: String,
+    ) -> Result<(), OperatorError> {
+        let Some(index) = self.by_name.get(name).copied() else {
+            return Ok(());
+        };
+        let capture = &mut self.captures[index];
+        let renamed = &mut capture.position.renamed;
+        if renamed.contains_key(&new) {
+            return Ok(());
+        }
+        if renamed.len() >= RENAMED_FIELDS_MAX {
+            renamed.retain(|_, old| old.is_some());
+        }
+        if renamed.len() < RENAMED_FIELDS_MAX {
+            renamed.insert(new, Some(old));
+        }
+        let Some(reason) = capture.renamed_field(&self.context.connector, &self.scope) else {
+            return Ok(());
+        };
+        // The schema outlasts a reset.
+        if let Some(catalog) = &capture.catalog {
+            let table = Table {
+                renamed: capture.position.renamed.clone(),
+                ..Table::clone(&catalog.table)
+            };
+            let registered = self.context.schemas.latest(&value_subject(&capture.topic));
+            let registered = registered.as_ref().map(|schema| schema.text.as_str());
+            let schemas = Schemas::new(&table, capture.format, D::NAME, registered);
+            (schemas.register(&self.context, &capture.topic, &self.scope)).await?;
+        }
+        self.hold(index, Hold::Definition(reason));
+        Ok(())
+    }
+
     async fn describe_table(
         &mut self,
         index: usize,
         table: Table,
-        missing: &[usize],
+        missing: &[Former],
     ) -> Result<(), OperatorError> {
         let capture = &self.captures[index];
-        let mut reason = capture.renamed_column(&self.context, &self.scope, &table);
-        if reason.is_none() && capture.position.shape == 0 {
-            let mut missing = missing.iter().map(|at| &self.captures[*at]);
-            reason = missing.find_map(|it| it.renamed_table(&self.context, &self.scope, &table));
+        let connector = &self.context.connector;
+        let mut reason = (capture.renamed_field(connector, &self.scope))
+            .or_else(|| capture.renamed_column(&self.context, &self.scope, &table));
+        let TablePosition {
+            shape, accepted, ..
+        } = &capture.position;
+        if reason.is_none() && *shape == 0 && !accepted.iter().any(|it| it == RENAMED) {
+            // A reset makes all tables new. Without an id, one that has a schema counts as known.
+            let subject = value_subject(&capture.topic);
+            let is_known = self.context.schemas.latest(&subject).is_some();
+            let mut missing = missing.iter().filter(|it| it.id.is_some() || !is_known);
+            reason = missing.find_map(|it| it.renamed_table(connector, &self.scope, &table));
         }
         if let Some(reason) = reason {
             self.hold(index, Hold::Definition(reason));

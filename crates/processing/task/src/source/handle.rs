@@ -198,6 +198,13 @@ impl SourceHandle {
         self.job.context.store.feature_level() >= millstream_upgrade::LEVEL_OF_TABLES
     }
 
+    /// Returns the names of all topics.
+    #[must_use]
+    pub fn topic_names(&self) -> Vec<String> {
+        let all = self.job.context.topics.topics();
+        all.into_iter().map(|topic| topic.name).collect()
+    }
+
     /// Waits for `duration`, or until a user waits for a barrier. The reader must have returned all
     /// input that it knows, because this passes the other barriers.
     pub async fn sleep_until_barrier(&self, duration: Duration) {
