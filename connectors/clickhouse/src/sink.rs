@@ -1,7 +1,7 @@
 //! The connector type, its settings and its probe.
 
 use crate::server::Server;
-use crate::table::TableName;
+use crate::table::{Table, TableName};
 use crate::writer::Writer;
 use async_trait::async_trait;
 use millstream_connect::changes::MetadataColumn;
@@ -180,6 +180,8 @@ async fn probe(
         if context.is_new && server.number(&rows).await.is_ok_and(|rows| rows > 0) {
             findings.push(context.foreign_rows(&name.to_string()));
         }
+        let unsynced = table.as_ref().and_then(Table::missing_syncs);
+        findings.extend(unsynced.map(Finding::error));
         let risk = table.and_then(|table| table.risk(is_compacted, None));
         findings.extend(risk.map(Finding::warning));
     }

@@ -19,6 +19,8 @@ const OWN: &str = "created by Millstream";
 /// type writes the rows again, and would otherwise replace synced parts by one that is not synced.
 const SYNCS: &str =
     "fsync_after_insert = 1, fsync_part_directory = 1, min_rows_to_fsync_after_merge = 1";
+/// Setting with which a replica syncs the parts that it gets from another one.
+const FETCH_SYNC: &str = "min_compressed_bytes_to_fsync_after_fetch = 1";
 /// Comment of a column that gets bytes as they are. Other columns get their base64.
 const BYTES: &str = "bytes";
 /// Comment of a column of numbers whose type the sink has chosen. Such a column never rounds.
@@ -261,6 +263,29 @@ impl Table {
         })
     }
 
+    /// Returns the reason to refuse a table that leaves a setting of [`SYNCS`] to the server, whose
+    /// default is not to sync. A value in the table is the user's choice.
+    pub fn missing_syncs(&self) -> Option<String> {
+        let engine = self.engine.split([' ', '(']).next().unwrap_or_default();
+        // ClickHouse Cloud confirms an insert when its object store has it.
+        if !engine.ends_with("MergeTree") || engine.starts_with("Shared") {
+            return None;
+        }
+        let (_, settings) = self.engine.rsplit_once(" SETTINGS ").unwrap_or_default();
+        let fetch = engine.starts_with("Replicated").then_some(FETCH_SYNC);
+        let mut missing = Vec::from_iter(SYNCS.split(", ").chain(fetch));
+        missing.retain(|setting| {
+            let name = setting.trim_end_matches('1');
+            !settings.split(", ").any(|it| it.starts_with(name))
+        });
+        (!missing.is_empty()).then(|| format!(
+            "{} does not sync its rows, so a power failure of ClickHouse would lose some for good; run ALTER TABLE {} MODIFY SETTING {}",
+            self.name,
+            self.name.quoted(),
+            missing.join(", ")
+        ))
+    }
+
     /// Describes the way in which the table can differ from its topic. `key` has the fields of the
     /// topic's key, if they are known.
     pub fn risk(&self, is_compacted: bool, key: Option<&[&str]>) -> Option<String> {
@@ -491,6 +516,25 @@ mod tests {
             let json = json!({"id": "", "comment": table, "engine_full": "", "sorting_key": "", "columns": [["n", sql_type, "", column]]});
             let table = Table::parse(&TableName::new("t", "t"), json.to_string().as_bytes());
             assert_eq!(table.unwrap().columns[0].is_exact, expected, "{sql_type}");
+        }
+    }
+
+    #[test]
+    fn a_table_must_decide_about_each_sync() {
+        let chosen = SYNCS.replace('1', "0");
+        for (engine, settings, missing) in [
+            ("MergeTree", "index_granularity = 8192", Some(SYNCS)),
+            ("ReplacingMergeTree(v, d)", SYNCS, None),
+            ("MergeTree", &chosen, None),
+            ("ReplicatedMergeTree('/t', 'r')", SYNCS, Some(FETCH_SYNC)),
+            ("SharedMergeTree", "index_granularity = 8192", None),
+        ] {
+            let engine = format!("{engine} ORDER BY n SETTINGS {settings}");
+            let json = json!({"id": "", "comment": "", "engine_full": engine, "sorting_key": "", "columns": []});
+            let table = Table::parse(&TableName::new("t", "t"), json.to_string().as_bytes());
+            let reason = table.unwrap().missing_syncs().unwrap_or_default();
+            let found = reason.split_once("MODIFY SETTING ").map(|it| it.1);
+            assert_eq!(found, missing, "{engine}");
         }
     }
 

@@ -8,7 +8,7 @@ use millstream_schema::{SchemaType, value_subject};
 use millstream_task::{ResetTo, State};
 use serde_json::{Map, Value, json};
 
-const OWN: &str = "_row_id String, _row_version UInt64, _row_deleted UInt8) ENGINE = ReplacingMergeTree(_row_version, _row_deleted) ORDER BY _row_id";
+const OWN: &str = "_row_id String, _row_version UInt64, _row_deleted UInt8) ENGINE = ReplacingMergeTree(_row_version, _row_deleted) ORDER BY _row_id SETTINGS fsync_after_insert = 1, fsync_part_directory = 1, min_rows_to_fsync_after_merge = 1";
 
 fn types() -> ConnectorTypes {
     ConnectorTypes::default().with_sink(ClickHouseSink)
@@ -245,16 +245,23 @@ fn a_missing_grant_stops_the_sink_and_loses_no_row_with_clickhouse() {
 
 #[test]
 #[ignore = "starts ClickHouse"]
-fn another_engine_is_reported_with_clickhouse() {
+fn a_table_without_syncs_is_refused_and_another_engine_is_reported_with_clickhouse() {
     let (server, process) = start();
     server.query("CREATE TABLE t (n Int64) ENGINE = MergeTree ORDER BY n");
     let spec = spec(&server, json!({"alter_table": false}));
+    assert_has(&process.probe(&spec), "Error: table t does not sync");
+    process.deploy(spec.clone());
+    process.produce("t", &[("a", r#"{"n":1,"other":2}"#)]);
+    let error = process.until_error(State::Failed);
+    assert_eq!(server.query("SELECT count() FROM t"), "0");
+    let (_, advice) = error.split_once("; run ").unwrap();
+    server.query(advice.split_once(", and restart").unwrap().0);
     assert_has(
         &process.probe(&spec),
         "Warning: table t has the engine MergeTree",
     );
     process.deploy(spec);
-    write(&process, &[("a", r#"{"n":1,"other":2}"#), ("b", "")]);
+    write(&process, &[("b", "")]);
     assert_eq!(server.query("SELECT * FROM t"), "1");
     assert_has(&process.warnings(), "engine MergeTree");
     assert_has(&process.node.dead_letters()[0].1, "no column _row_deleted");
@@ -265,7 +272,7 @@ fn another_engine_is_reported_with_clickhouse() {
 fn small_inserts_wait_and_too_many_parts_are_retried_with_clickhouse() {
     let (server, process) = start();
     server.query(&format!(
-        "CREATE TABLE t (n Int64, {OWN} SETTINGS parts_to_throw_insert = 2"
+        "CREATE TABLE t (n Int64, {OWN}, parts_to_throw_insert = 2"
     ));
     server.query("SYSTEM STOP MERGES t");
     process.deploy(spec(&server, json!({"interval_ms": 500})));

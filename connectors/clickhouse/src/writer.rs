@@ -151,6 +151,10 @@ impl Writer {
             self.identity
                 .check(&self.name.to_string(), &table.id)
                 .await?;
+            if let Some(reason) = table.missing_syncs() {
+                let message = format!("{reason}, and restart the connector");
+                return Err(OperatorError::new(ErrorKind::Invalid, message));
+            }
         }
         for field in fields {
             let had_type = self.notes.had_type(&field.name);
