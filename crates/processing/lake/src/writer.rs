@@ -14,6 +14,7 @@ mod pass;
 mod publication;
 mod rebuild;
 mod report;
+mod rounding;
 mod schedule;
 mod upsert;
 

@@ -114,3 +114,41 @@ fn a_dropped_column_does_not_empty_an_upsert_table() {
     let rows = lake.read(Reader::PyIceberg, TOPIC).unwrap();
     assert_eq!((rows.len() as u64, rows[0].get("note")), (ROWS, None));
 }
+
+#[test]
+fn a_table_stops_at_a_number_that_it_would_round() {
+    let lake = Lake::in_folder(&[]);
+    let long = "0.12345678901234567891";
+    // The mark of the schema, the topic's policy, and the forms of a field and of its value.
+    let cases = [
+        ("title", "delete", "T", "N"),
+        ("title", "compact", "T", "N"),
+        ("millstream.inferred", "delete", "T", "N"),
+        ("title", "delete", r#"{"type":"array","items":T}"#, "[1,N]"),
+    ];
+    for (index, (mark, policy, field, form)) in cases.into_iter().enumerate() {
+        let topic = format!("numbers{index}");
+        lake.create(&topic, &["--config", &format!("cleanup.policy={policy}")]);
+        let register = |more: &str| {
+            let field = field.replace('T', &format!(r#"{{"type":"number"{more}}}"#));
+            let schema =
+                format!(r#"{{"{mark}":"t","type":"object","properties":{{"n":{field}}}}}"#);
+            lake.register(&topic, "JSON", &schema);
+        };
+        let produce = |number: &str| {
+            let line = format!("{number}|{{\"n\":{}}}\n", form.replace('N', number));
+            lake.produce_with(&topic, &["--raw", "-K", "|"], &line);
+        };
+        register("");
+        produce("0.30000000000000004");
+        run(&lake, &format!("lake commit {topic}"));
+        produce(long);
+        let refusal = lake.node.fails(&["lake", "commit", &topic]);
+        assert!(refusal.contains("has more digits"), "{refusal}");
+        register(r#","millstream.decimal":[38,20]"#);
+        run(&lake, &format!("lake commit {topic}"));
+        let rows = lake.duckdb(&format!("SELECT n::text AS n FROM lake.public.{topic}"));
+        let rows = json!(rows.unwrap()).to_string();
+        assert!(rows.contains(long), "{topic}: {rows}");
+    }
+}

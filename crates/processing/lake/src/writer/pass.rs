@@ -3,6 +3,7 @@
 use super::cursor::{Cursor, take_oldest};
 use super::decoding::Decoding;
 use super::files::Files;
+use super::rounding::RoundingCheck;
 use super::schedule::PASS_BYTES;
 use super::upsert::Keys;
 use super::{WriterPorts, internal};
@@ -57,6 +58,7 @@ impl Tally {
 
 pub(super) struct Pass {
     builder: RowBuilder,
+    rounding: Option<RoundingCheck>,
     pub files: Files,
     /// Set for an upsert table.
     keys: Option<Keys>,
@@ -81,6 +83,7 @@ impl Pass {
         }
         Self {
             builder: builder.with_null_misfits(&[]),
+            rounding: RoundingCheck::new(&layout, &ports.schemas),
             files,
             keys: decoding.is_upsert.then(keys),
             keeps_bytes: decoding.keeps_bytes,
@@ -229,7 +232,11 @@ impl Pass {
     ) -> Result<Vec<BadRow>, crate::Error> {
         let failed = |error: millstream_schema::Error| ArrowError::ComputeError(error.to_string());
         let converted = self.builder.build(records, partition).map_err(failed)?;
-        for (field, count) in self.builder.take_misfits() {
+        let misfits = self.builder.take_misfits();
+        if let Some(rounding) = &mut self.rounding {
+            rounding.check(records, partition, &converted.bad, &misfits)?;
+        }
+        for (field, count) in misfits {
             *self.tally.misfits.entry(field).or_default() += count;
         }
         self.tally.records += records.len() as u64;
