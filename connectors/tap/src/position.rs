@@ -111,6 +111,7 @@ impl Position {
             },
             tables,
             differences: warnings.len(),
+            blocking_warning: (!warnings.is_empty()).then_some(0),
             warnings,
             ..SourceProgress::default()
         }

@@ -489,10 +489,10 @@ def changed_settings():
         run(f"{change} interval_ms=800000")
         equal(warnings(), "")
         for setting in ["config.account=b", "secrets.url=HUSH-b"]:
-            run(f"{change} {setting}")
-            contains(warnings(), "former state: orders, people. ")
-            tap.command("snapshot", "people")
-            contains(warnings(), "former state: orders. ")
+            run(f"{change} {setting} --no-wait")
+            contains(tap.failure(), "needs a decision", "former state: orders, people. ")
+            tap.command("snapshot", "people", "--no-wait")
+            contains(tap.failure(), "former state: orders. ")
             tap.command("accept")
             tap.command("restart")
             equal(warnings(), "")
@@ -562,6 +562,7 @@ def secrets():
         tap.declare({"people": PEOPLE}).write(token="500")
         shown.append(attempt(f"connector create {tap.name} --replace -s secrets.login.token=HUSH-500 -s config.pin=1234")[1])
         contains(shown[-1], "config.pin a secret", "has changed its config")
+        tap.command("accept")
         tap.wait()
         shown.append(tap.command("logs"))
         assert not any("HUSH" in text or "void" in text for text in shown), shown

@@ -41,7 +41,7 @@ fn rotated_tokens_are_kept_and_no_secret_is_shown() {
 }
 
 #[test]
-fn a_state_of_former_settings_gives_a_warning() {
+fn a_state_of_former_settings_needs_a_decision() {
     check(&start(), "changed_settings");
 }
 

@@ -4,6 +4,8 @@
 
 /// Start of each doubt about the action of a foreign key.
 pub const CASCADE: &str = "a foreign key can have changed its rows";
+/// Start of the gap of a table whose foreign keys the account cannot see. It fails `wait`, as a doubt does.
+pub const HIDDEN_KEYS: &str = "without SELECT on all of table";
 /// The doubt about a partition whose name is not known.
 pub const DROPPED_PARTITION: &str = "a partition was dropped or detached";
 /// The doubt after a repair of a topic that keeps the rows of a dropped partition.

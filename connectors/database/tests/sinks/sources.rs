@@ -166,6 +166,12 @@ async fn excluded_columns_reach_no_record_and_need_no_privilege() {
     shop.0.sql("UPDATE t SET v = 2, hash = 'other secret'");
     shop.until_value(r#"r{"id":1,"v":1} u{"id":1,"v":2}"#, || shop.log("t"))
         .await;
+    // MySQL hides the foreign keys from such an account.
+    let blocks = || shop.progress().blocking_warning.is_some();
+    shop.until("the verdict", || blocks() == either(false, true))
+        .await;
+    shop.accept("t").await;
+    shop.until("the acceptance", || !blocks()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,7 @@ use super::client::Client;
 use super::statement::read_name;
 use super::tokens::{Token, Tokens};
 use millstream_connect::OperatorError;
-use millstream_connector_database::source::doubt::CASCADE;
+use millstream_connector_database::source::doubt::{CASCADE, HIDDEN_KEYS};
 use millstream_connector_database::source::{Change, Operation, Part, Table, TableName};
 
 /// A kind of change that cascades.
@@ -29,7 +29,7 @@ pub(super) async fn describe(
     for next in 0.. {
         let name = effect.as_ref().map_or(&table.name, |it| &it.table);
         let gap = text.is_none().then(|| format!(
-            "without SELECT on all of table {name}, the account cannot see whether it has a foreign key with CASCADE or SET NULL, whose changes the topic of table {} would miss: grant it",
+            "{HIDDEN_KEYS} {name}, the account cannot see whether it has a foreign key with CASCADE or SET NULL, whose changes the topic of table {} would miss: grant it",
             table.name
         ));
         for line in text.iter().flat_map(|text| text.lines()) {

@@ -133,7 +133,7 @@ fn a_table_stops_at_a_number_that_it_would_round() {
             let field = field.replace('T', &format!(r#"{{"type":"number"{more}}}"#));
             let schema =
                 format!(r#"{{"{mark}":"t","type":"object","properties":{{"n":{field}}}}}"#);
-            lake.register(&topic, "JSON", &schema);
+            lake.register(&topic, "json", &schema);
         };
         let produce = |number: &str| {
             let line = format!("{number}|{{\"n\":{}}}\n", form.replace('N', number));

@@ -196,11 +196,11 @@ fn a_replaced_stream_keeps_its_state_or_names_the_loss() {
 
     for (name, query, is_allowed) in [
         ("joined", joined, false),
+        ("numbered", numbered, false),
         ("numbered", numbered, true),
         ("joined", joined, true),
     ] {
-        let allows = name == "joined" && is_allowed;
-        let options = format!("lateness = '1 minute', allow_history_loss = {allows}");
+        let options = format!("lateness = '1 minute', allow_history_loss = {is_allowed}");
         let (is_done, text) = replace(name, &options, &format!("{query} WHERE id > 0"));
         let words = if is_allowed {
             "without its state"

@@ -6,6 +6,7 @@
 
 use super::Session;
 use crate::source::capture::{Capture, Opening, Outcome};
+use crate::source::doubt::HIDDEN_KEYS;
 use crate::source::position::{Coverage, Hold, Stage, TablePosition};
 use crate::source::renames::{Former, RENAMED};
 use crate::source::schemas::{Schemas, former_table};
@@ -177,7 +178,7 @@ impl<D: Database> Session<D> {
             .find_map(|it| it.position.difference(connector, &it.name));
         let blocking_warning = warnings
             .iter()
-            .position(|it| Some(it) == difference.as_ref());
+            .position(|it| Some(it) == difference.as_ref() || it.starts_with(HIDDEN_KEYS));
         warnings.extend_from_slice(&self.status.warnings);
         SourceProgress {
             origin: Some(self.database.origin()),

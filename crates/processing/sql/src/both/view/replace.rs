@@ -5,6 +5,7 @@ use super::encoding::COPY;
 use super::options::RecordFormat;
 use super::rename::is_equal_without_names;
 use super::spec::{StateSpec, ViewSpec};
+use crate::both::stream::header::Header;
 use crate::node::view::ownership::ViewCreation;
 use crate::{Engine, Error, SqlFunction, StreamSpec};
 use millstream_schema::keyword;
@@ -112,7 +113,7 @@ impl StreamSpec {
     /// Returns a warning if this stream discards the rows that the stream `old` has kept.
     ///
     /// # Errors
-    /// Its `ASOF JOIN` would lack the known versions, and its statement does not allow that.
+    /// Its statement does not allow that.
     pub fn check_kept_rows(&self, old: &Self) -> Result<Option<String>, Error> {
         if old.late_topic.is_none() || self.keeps_state_of(old) {
             return Ok(None);
@@ -121,12 +122,9 @@ impl StreamSpec {
         let reset = format!(
             "`millstream stream reset {name} --to earliest` then reads its inputs again, and appends all results"
         );
-        let has_versions = |state: &StateSpec| !state.version_inputs.is_empty();
-        let needs_versions =
-            |state: &StateSpec| has_versions(state) && !state.options.allows_history_loss;
-        if old.state.iter().any(has_versions) && self.state.iter().any(needs_versions) {
+        if !Header::parse(&self.sql).is_ok_and(|header| header.state.allows_history_loss) {
             let reason = format!(
-                "with another query or other columns, the stream {name:?} would lose its waiting rows and the versions of its ASOF JOIN, so later rows would get nulls. \
+                "with another query or other columns, the stream {name:?} would lose the rows that wait for the watermark, and the earlier rows and versions that later ones need. \
                  Nothing was changed. To accept that, run the statement with OR REPLACE and WITH (allow_history_loss = true); {reset}"
             );
             return Err(Error::Invalid { reason });

@@ -119,7 +119,10 @@ pub(crate) async fn spec(
         crate::worker::view::compile::spec(state, &plan, &header, context)?
     } else {
         let program = chain(state, &plan, context)?;
-        if header.state != StateOptions::default() {
+        // That option is about the state of the query that this one replaces.
+        let mut options = header.state.clone();
+        options.allows_history_loss = false;
+        if options != StateOptions::default() {
             return Err(unsupported(
                 "an option for windows or state in a stream without a join",
                 "remove it",
