@@ -67,6 +67,7 @@ mod sqs_api;
 mod sqs_workers;
 mod step_tables;
 mod suites;
+mod table_model;
 mod table_writers;
 mod taps;
 mod time;

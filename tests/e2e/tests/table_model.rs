@@ -1,0 +1,36 @@
+//! Each maker of a table with each of its readers and writers, and PostgreSQL as the oracle.
+//! `clients/python/table_model.py` has the test, and starts a node for each seed.
+
+use millstream_connector_database::testing::{Database, Engine};
+use millstream_e2e::{binary, run_script};
+use millstream_testing::{own_address, scale, seeds};
+use serde_json::json;
+
+#[test]
+fn every_reader_of_every_table_agrees_with_postgres() {
+    let postgres = Database::start(Engine::Postgres);
+    let mysql = Database::start(Engine::Mysql);
+    for seed in seeds(1).iter() {
+        let name = format!("seed_{seed}");
+        postgres.create_database(&name);
+        mysql.create_database(&name);
+        let client = mysql.client(&name);
+        let words = std::iter::once(client.get_program()).chain(client.get_args());
+        let folder = tempfile::tempdir().unwrap();
+        let setup = json!({
+            "seed": seed,
+            "rounds": 5 * scale(),
+            "binary": binary(),
+            "folder": folder.path(),
+            "addresses": Vec::from_iter((0..4).map(|_| own_address().to_string())),
+            "database": name,
+            "postgres": postgres.url(&name),
+            "mysql": mysql.url(&name),
+            "mysql_client": Vec::from_iter(words.map(|word| word.to_string_lossy())),
+            "mysql_password": Database::PASSWORD,
+        });
+        for counts in run_script("table_model.py", &[], &[setup]) {
+            eprintln!("seed {seed}: {counts}");
+        }
+    }
+}
