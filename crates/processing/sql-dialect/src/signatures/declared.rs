@@ -2,7 +2,7 @@
 
 use super::{Kind, Parameter, Signature, SqlBody};
 use crate::Error;
-use crate::types::{Type, Written};
+use crate::types::{Modifier, Type, Written};
 use arrow::datatypes::Field;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::ScalarUDF;
