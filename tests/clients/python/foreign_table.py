@@ -84,7 +84,7 @@ expected += [same | {"amount": "12.50", "wide": "100.000000000", "at": "2026-01-
 run(f"connector create {SINK}")
 check()
 errors = [dict(record["headers"])["millstream.error"] for record in parsed(run("topic consume orders-dead-letters -o json"))]
-equal([error.split('its field "')[1].split('"')[0].split(".")[0] for error in errors], [name.lower() for name, _ in MISFITS])
+equal([error.split('field "')[1].split('"')[0].split(".")[0] for error in errors], [name.lower() for name, _ in MISFITS])
 assert "12.505" in errors[2] and "decimal(10,2)" in errors[2], errors
 assert "column code as text" in printed("connector describe orders -o json")[1]
 
