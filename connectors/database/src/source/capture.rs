@@ -98,14 +98,6 @@ impl Capture {
                 let schema = context.schemas.latest(&subject);
                 let is_first =
                     !(has_records || stored.is_none() && existing.is_some() && schema.is_some());
-                let renamed = match &stored {
-                    Some(stored) => stored.renamed.clone(),
-                    None => (schema.as_ref().and_then(|it| renamed(&it.text))).unwrap_or_default(),
-                };
-                let (excluded, excluded_ids) = match &stored {
-                    Some(stored) => (stored.excluded.clone(), stored.excluded_ids.clone()),
-                    None => (schema.and_then(|it| left_out(&it.text))).unwrap_or_default(),
-                };
                 let mut position = TablePosition {
                     is_first,
                     coverage: if is_first {
@@ -115,11 +107,7 @@ impl Capture {
                     },
                     topic_id,
                     is_keyless,
-                    is_limited: stored.as_ref().is_some_and(|stored| stored.is_limited),
-                    excluded,
-                    excluded_ids,
-                    renamed,
-                    ..TablePosition::default()
+                    ..inherited(stored, schema.as_ref().map_or("", |it| it.text.as_str()))
                 };
                 if !opening.wants_snapshot || is_keyless && has_records {
                     position.stage = Stage::Done;
@@ -376,6 +364,21 @@ impl Capture {
         }
         hash(&text)
     }
+}
+
+/// Returns the part of a position that outlasts its topic. After a reset, the schema has it.
+fn inherited(stored: Option<TablePosition>, schema: &str) -> TablePosition {
+    let mut position = TablePosition::default();
+    if let Some(stored) = stored {
+        position.is_limited = stored.is_limited;
+        position.excluded = stored.excluded;
+        position.excluded_ids = stored.excluded_ids;
+        position.renamed = stored.renamed;
+    } else {
+        (position.excluded, position.excluded_ids) = left_out(schema).unwrap_or_default();
+        position.renamed = renamed(schema).unwrap_or_default();
+    }
+    position
 }
 
 /// Adapts a position to the settings of a new session.
