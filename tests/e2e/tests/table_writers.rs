@@ -32,7 +32,8 @@ fn a_wrong_key_of_a_deployment_fails_only_its_record() {
             &format!("CREATE TABLE {table} (id int PRIMARY KEY) WITH (partitions = 3)"),
         );
     }
-    let options = "--input raw --to by_function --on-error dead-letter";
+    let options =
+        "--input raw --to by_function --on-error dead-letter --dead-letter-topic f-dead-letters";
     ok(
         &node,
         &format!("function deploy f {} {options}", script.display()),
@@ -60,6 +61,30 @@ fn a_wrong_key_of_a_deployment_fails_only_its_record() {
             assert!(letters.contains(key), "{table}: {letters}");
         }
     }
+}
+
+#[test]
+fn a_function_that_makes_a_table_cannot_change_the_columns_of_its_key() {
+    let node = Node::start(&[]);
+    sql(
+        &node,
+        "CREATE TABLE t (k text); INSERT INTO t VALUES ('kept'), ('changed'), (NULL);
+         CREATE MATERIALIZED VIEW v AS SELECT k, count(*) AS n FROM t GROUP BY k",
+    );
+    let script = node.folder().join("mask.js");
+    let code = "export function process(record, out) { const row = record.json(); out.json({ k: row.k == 'changed' ? '*' : row.k, n: 7 }) }";
+    std::fs::write(&script, code).unwrap();
+    let options = "--input v --to masked --same-schema --on-error skip";
+    ok(
+        &node,
+        &format!("function deploy f {} {options}", script.display()),
+    );
+    ok(&node, "wait");
+    // No other writer could have a key with a null.
+    assert_eq!(
+        sql(&node, "SELECT k, n FROM masked ORDER BY k"),
+        "k,n\nkept,7\n,7\n"
+    );
 }
 
 #[test]

@@ -25,7 +25,11 @@ impl Failure {
     /// Kafka's tools for it. It starts with a capital letter, puts names in single quotes, and ends
     /// with the code's standard sentence if Kafka sends that sentence.
     pub(crate) fn text(self) -> Option<StrBytes> {
-        let mut text = self.message.replace('"', "'");
+        let mut text = self.message;
+        // The quotes of JSON, as in the expected key of a table, are part of its spelling.
+        if !text.contains("{\"") {
+            text = text.replace('"', "'");
+        }
         let first_word = text.split(' ').next().unwrap_or_default();
         // Names of options and topics are not capitalized.
         if first_word.bytes().all(|byte| byte.is_ascii_alphabetic())

@@ -55,6 +55,15 @@ impl Context {
         })
     }
 
+    /// Returns the context of a step that makes a table.
+    pub fn for_maker(&self) -> Arc<Self> {
+        let topics = self.topics.for_maker();
+        Arc::new(Self {
+            topics: topics.unwrap_or_else(|| self.topics.clone()),
+            ..self.clone()
+        })
+    }
+
     /// Returns the options of a new topic whose records get the timestamps of `inputs`.
     pub fn output_configs(&self, inputs: &[TopicView]) -> Result<BTreeMap<String, String>, Error> {
         let mut configs = self.topics.output_configs(inputs)?;

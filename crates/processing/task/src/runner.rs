@@ -309,8 +309,11 @@ impl Runner {
             .await?;
         let job = Arc::new(Job {
             repeats: self.repeats.clone(),
+            context: match table {
+                Some(_) => self.context.for_maker(),
+                None => self.context.clone(),
+            },
             table,
-            context: self.context.clone(),
             key: self.deployment.key.clone(),
             generation: self.deployment.generation,
             outputs: plan.outputs.clone(),
