@@ -208,7 +208,7 @@ def check(name, topic, number):
         (ours, rows.format(f"latest({table})"), rows),
         (ours, by_key.format(table), by_key),
         (ours, TOTALS.format(table), TOTALS),
-        (ours, rows.format(f"({newest}) newest WHERE _op <> 'delete'"), rows),
+        (ours, rows.format(f"({newest}) newest WHERE _op <> 'd'"), rows),
         (ours, f"SELECT * FROM {name}_totals", TOTALS),
         (ours, rows.format(f"{name}_stream"), MASKED),
         (ours, rows.format(f"{name}_function"), MASKED),
