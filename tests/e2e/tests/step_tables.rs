@@ -183,13 +183,15 @@ fn a_filter_finds_the_keys_that_have_left_its_memory() {
 
 #[test]
 fn a_masked_copy_of_a_captured_table_has_one_row_for_each_person() {
+    let key = "id, since, fee, code";
     let database = Database::start(Engine::Postgres);
     database.create_database("shop");
     database.create_database("reports");
     database.sql(
         "shop",
-        "CREATE TABLE people (id int, since date, name text, email text, PRIMARY KEY (id, since));
-         INSERT INTO people VALUES (1, '2026-01-01', 'ada', 'a@x'), (2, '2026-01-02', 'bob', 'b@x'), (3, '2026-01-03', 'eve', 'e@x')",
+        &format!("CREATE TABLE people (id int, name text, email text, since timestamptz DEFAULT '2026-01-01 10:00:00.5+02',
+             fee numeric(6, 2) DEFAULT 1.5, code uuid DEFAULT gen_random_uuid(), PRIMARY KEY ({key}));
+         INSERT INTO people VALUES (1, 'ada', 'a@x'), (2, 'bob', 'b@x'), (3, 'eve', 'e@x')"),
     );
     let node = Node::start(&[]);
     // The function is older than its table.
@@ -200,18 +202,17 @@ fn a_masked_copy_of_a_captured_table_has_one_row_for_each_person() {
     let [source, target] = ["shop", "reports"].map(|name| database.url(name));
     let create = "connector create shop --type postgres-cdc --set tables=people";
     ok(&node, &format!("{create} --set url={source}"));
-    Shop(&node).sql(
-        "CREATE STREAM by_stream AS SELECT id, since, name, '***' AS email FROM \"shop.public.people\"",
-    );
+    Shop(&node).sql(&format!(
+        "CREATE STREAM by_stream AS SELECT {key}, name, '***' AS email FROM \"shop.public.people\""
+    ));
     let create = "connector create copy --type postgres --topic by_* --set table={topic} --no-wait";
     ok(&node, &format!("{create} --set url={target}"));
     database.sql(
         "shop",
         "UPDATE people SET name = 'Ada' WHERE id = 1; DELETE FROM people WHERE id = 3",
     );
-    let query = |table: &str, email: &str| {
-        format!("SELECT id, since, name, {email} FROM {table} ORDER BY id")
-    };
+    let query =
+        |table: &str, email: &str| format!("SELECT {key}, name, {email} FROM {table} ORDER BY id");
     let expected = database.sql("shop", &query("people", "'***'"));
     for table in ["by_function", "by_stream"] {
         eventually(&format!("{table} is {expected}"), TIMEOUT, || {
@@ -220,6 +221,8 @@ fn a_masked_copy_of_a_captured_table_has_one_row_for_each_person() {
         });
         let count = format!("SELECT count(*) FROM {table}");
         assert_eq!(Shop(&node).rows(&count), ["2"]);
+        let found = format!("SELECT name FROM {table} WHERE id = 1 AND fee = 1.5");
+        assert_eq!(Shop(&node).rows(&found), ["Ada"]);
     }
 }
 
@@ -299,15 +302,23 @@ fn nothing_else_may_spoil_the_table_of_a_step() {
             &["second writer"],
         );
     }
-    for (name, result) in [
-        ("moved", "{ key: '{\"id\":2}', json: { id: 2 } }"),
-        ("hashed", "{ key: record.key, json: { id: 2 } }"),
+    for (name, result, words) in [
+        (
+            "moved",
+            "{ key: '{\"id\":2}', json: { id: 2 } }",
+            "has the key {\"id\":2}",
+        ),
+        (
+            "hashed",
+            "{ key: record.key, json: { id: 2 } }",
+            "key column \"id\" is 2",
+        ),
     ] {
         let script = format!("export function process(record, out) {{ out.row({result}) }}");
         let options = format!("-i people -t {name} --same-schema --no-wait");
         deploy(&node, name, &script, &options);
         let failure = node.fails(&["wait", &format!("function/{name}")]);
-        assert_contains(&failure, &["key", "{\"id\":2}"]);
+        assert_contains(&failure, &[words]);
         assert_eq!(shop.rows(&format!("SELECT id FROM {name}")), [""; 0]);
     }
 }

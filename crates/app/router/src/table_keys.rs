@@ -7,7 +7,6 @@ use millstream_metadata::Topic;
 use millstream_record::{Columns, InvalidRecord};
 use millstream_task::{DeploymentKind, Error};
 use millstream_types::{PartitionIndex, SQL_TABLE, TopicPartition};
-use std::collections::BTreeSet;
 
 /// The relation of a router's user to the tables that it writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,29 +39,13 @@ impl Router {
         partition: Option<PartitionIndex>,
         records: &Columns,
     ) -> Vec<(usize, String)> {
-        if topic.config.primary_key.is_empty() {
+        if topic.config.primary_key.is_empty() || self.is_maker(topic) {
             return Vec::new();
         }
-        let Some(check) = self.partitions.record_check() else {
-            return Vec::new();
-        };
-        if !self.is_maker(topic) {
-            return check.wrong_keys(&topic.name, partition, records);
-        }
-        if partition.is_some() || !self.is_for(DeploymentKind::Function) {
-            return Vec::new();
-        }
-        // A function keeps the keys of its input, but can change their columns in the rows. A key that
-        // is wrong also without its row has the spelling of the input's maker, and stays.
-        let mut wrong = check.wrong_keys(&topic.name, None, records);
-        let mut alone = Columns::default();
-        for (at, _) in &wrong {
-            alone.push(0, records.keys.get(*at), None, []);
-        }
-        let foreign = check.wrong_keys(&topic.name, None, &alone).into_iter();
-        let foreign = BTreeSet::from_iter(foreign.map(|(index, _)| wrong[index].0));
-        wrong.retain(|(at, _)| !foreign.contains(at));
-        wrong
+        let check = self.partitions.record_check();
+        check.map_or_else(Vec::new, |it| {
+            it.wrong_keys(&topic.name, partition, records)
+        })
     }
 
     /// A source and a view make their tables without saying so. Nobody else can write to a view.

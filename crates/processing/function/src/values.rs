@@ -5,6 +5,7 @@ mod batch;
 mod losses;
 mod outputs;
 
+use crate::table::check_columns;
 use crate::{Error, FunctionSpec, Input, Values};
 use batch::Batch;
 use millstream_record::{BinaryColumn, Columns, Failure, Outcome};
@@ -170,7 +171,9 @@ impl Codec {
             let name = output.name.as_deref();
             let name = name.or(self.output_topics.get(output.topic).map(String::as_str));
             let key = match (name, &encoding) {
-                (Some(name), Encoding::Schema(_)) => primary_key(name, self.registry.as_ref()),
+                (Some(name), Encoding::Schema(_) | Encoding::OfInput) => {
+                    primary_key(name, self.registry.as_ref())
+                }
                 _ => Vec::new(),
             };
             let texts = &output.records.values;
@@ -181,7 +184,16 @@ impl Codec {
                     batch.check_losses(value, Some(json))?;
                 }
                 let encoded = json.map(|json| batch.encode(&encoding, value, json));
-                let checked = check_key(&key, output.records.keys.get(at));
+                let own_key = output.records.keys.get(at);
+                let checked = match (&encoding, value.zip(json)) {
+                    (Encoding::OfInput, Some(((_, row), result)))
+                        if own_key == input.records().keys.get(*index as usize) =>
+                    {
+                        check_columns(&key, row, result)
+                    }
+                    (Encoding::OfInput, _) => Ok(()),
+                    _ => check_key(&key, own_key),
+                };
                 let value: Option<Cow<'_, [u8]>> = checked.and(encoded.transpose()).unwrap_or_else(|error| {
                     failed.entry(*index).or_insert_with(|| {
                         format!("its output can't be encoded: {error}; correct the function or the schema")

@@ -369,8 +369,8 @@ impl Shop {
             "function deploy large --input TOPIC --to large --on-error skip {FILTER}"
         ));
         self.sql(
-            "CREATE STREAM events AS SELECT id, amount FROM TOPIC;
-             CREATE STREAM priced AS SELECT id, amount, _value ->> 'currency' AS currency FROM TOPIC;
+            "CREATE STREAM events AS SELECT id, amount FROM CHANGES;
+             CREATE STREAM priced AS SELECT id, amount, _value ->> 'currency' AS currency FROM CHANGES;
              CREATE MATERIALIZED VIEW euros AS SELECT count(currency) AS n FROM latest(priced);
              CREATE MATERIALIZED VIEW behind AS SELECT sum(amount) AS n FROM \"priced$changes\";
              CREATE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM CHANGES;

@@ -16,10 +16,11 @@ CREATE MATERIALIZED VIEW counted AS SELECT count(*) AS n FROM large";
 const MASK: &str =
     "export function process(record, out) { out.json({ ...record.json(), name: '*' }) }";
 const TEST: &str = "[[step]]
-sql = \"INSERT INTO people VALUES (1, 'ada', 2), (2, 'bob', 2)\"
-[[step]]
-sql = 'UPDATE people SET n = id * id'
-[[step]]
+send.people = [
+  { key = '{\"id\":1}', value = { id = 1, name = 'ada', n = 2 } },
+  { key = '{\"id\":2}', value = { id = 2, name = 'bob', n = 2 } },
+  { key = '{\"id\":1}', value = { id = 1, name = 'ada', n = 1 } },
+]
 sql = 'SELECT id, name, n FROM large, counted'
 rows = [{ id = 2, name = '*', n = 1 }]";
 

@@ -93,7 +93,12 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
             footprint.add_function(deployed, one.component.clone());
         }
     }
-    footprint.behavior = Flow {
+    footprint.behavior = behavior(spec, &footprint.uses);
+    footprint
+}
+
+fn behavior(spec: &StreamSpec, uses: &[ObjectId]) -> Flow {
+    Flow {
         columns: spec.columns(),
         types: if spec.view.is_some() {
             view_types(&spec.schema)
@@ -104,13 +109,12 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
         read_columns: spec.read_columns.clone(),
         partial_columns: spec.partial_columns.keys().cloned().collect(),
         key: (spec.view.iter().flat_map(|view| view.key_columns.clone())).collect(),
-        copies: footprint.uses.iter().map(ToString::to_string).collect(),
+        copies: uses.iter().map(ToString::to_string).collect(),
         reads_stored: spec.start_at == millstream_task::StartAt::Earliest,
         replaces: spec.view.is_some(),
         is_pure: spec.state.is_none(),
         ..Flow::default()
-    };
-    footprint
+    }
 }
 
 /// Streams or materialized views, which are the same kind of deployment.

@@ -91,6 +91,7 @@ impl TaskHandle {
         let Some(table) = &self.job.table else {
             return Ok(outcome);
         };
+        table.check_key(self.job.context.topics.as_ref(), &self.input.topic)?;
         let results = Results::new(input, outcome);
         let mut backoff = self.job.context.backoff();
         let present = loop {

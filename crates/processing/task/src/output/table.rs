@@ -9,7 +9,7 @@ use crate::object::{Footprint, Keys, Surroundings, Written, key_of};
 use crate::repeats::Footprints;
 use crate::{DeploymentKey, Error, Failure, Outcome, Output, TopicView, Topics};
 use millstream_record::Columns;
-use millstream_types::PRIMARY_KEY;
+use millstream_types::{ErrorKind, PRIMARY_KEY};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -90,6 +90,7 @@ pub(crate) struct TableOutput {
     /// Set if the step can leave rows out. It then deletes only keys that the output has, because the
     /// others can be secret, such as those of other tenants.
     pub keys: Option<OutputKeys>,
+    name: String,
 }
 
 impl TableOutput {
@@ -97,7 +98,21 @@ impl TableOutput {
         let filters = matches!(&own.keys, Keys::Passed(passage) if passage.filters);
         Self {
             keys: filters.then(OutputKeys::default),
+            name: own.outputs[0].clone(),
         }
+    }
+
+    /// Refuses the records of an input that has got another key.
+    pub fn check_key(&self, topics: &dyn Topics, input: &str) -> Result<(), Error> {
+        let name = &self.name;
+        let [theirs, own] = [input, name].map(|name| topics.topic(name).map(|it| key_of(&it)));
+        let Some((theirs, own)) = theirs.zip(own).filter(|(theirs, own)| theirs != own) else {
+            return Ok(());
+        };
+        let message = format!(
+            "its input {input:?} now has the primary key {theirs:?}, and its output {name:?} has {own:?}: delete the output, and reset it to earliest"
+        );
+        Err(Error::new(ErrorKind::Invalid, message))
     }
 
     /// Returns the keys that [`complete`] can have to delete, and that the output has now.
