@@ -3,6 +3,7 @@
 use super::{INFORMATION_SCHEMA, PG_CATALOG};
 use crate::settings::Settings;
 use crate::values::Column;
+use millstream_schema::layout::{METADATA, TYPED_KEY};
 use millstream_sql::{Error, Relation, RelationKind, Relations, Words};
 use millstream_sql_dialect::{quote_ident, split_schema};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -143,6 +144,12 @@ impl Snapshot {
                 let fields = schema.fields().iter();
                 let nullable = fields.map(|it| it.is_nullable() && !is_required(it.name()));
                 table.columns = Column::all(&schema).into_iter().zip(nullable).collect();
+                // An ORM would write the metadata columns of a table that it has mapped.
+                if *kind == RelationKind::Topic && !key.is_empty() {
+                    table
+                        .columns
+                        .retain(|(column, _)| !is_metadata(&column.name));
+                }
             }
         }
     }
@@ -196,6 +203,10 @@ impl Snapshot {
             self.namespaces.insert(name.to_owned(), oid);
         }
     }
+}
+
+fn is_metadata(column: &str) -> bool {
+    METADATA.contains(&column) || column == TYPED_KEY
 }
 
 /// Hashes the name (FNV-1a), so that an oid is the same in every statement and on every node.
