@@ -562,6 +562,7 @@ def secrets():
         tap.declare({"people": PEOPLE}).write(token="500")
         shown.append(attempt(f"connector create {tap.name} --replace -s secrets.login.token=HUSH-500 -s config.pin=1234")[1])
         contains(shown[-1], "config.pin a secret", "has changed its config")
+        contains(tap.failure(), "needs a decision")
         tap.command("accept")
         tap.wait()
         shown.append(tap.command("logs"))

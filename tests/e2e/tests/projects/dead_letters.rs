@@ -130,7 +130,7 @@ fn a_dead_letter_queue_has_a_retention_only_if_a_user_sets_one() {
     ];
     for (index, (before, after, expected)) in cases.into_iter().enumerate() {
         let name = format!("q{index}");
-        let policy = "queue create of-@;queue alter of-@ --dead-letter-queue @";
+        let policy = "queue create of-@;queue alter of-@ --dead-letter-queue @ --max-receives 1";
         let lines = format!("{before};{policy};{after}").replace('@', &name);
         for line in lines.split_terminator(';') {
             run(&folder, line);
@@ -256,7 +256,7 @@ pattern = { kind = ["buy"] }
 target.topic = "tiny"
 dead_letter_topic = "rules.dead-letters"
 [alert.old]
-sql = "SELECT id FROM orders"
+sql = "SELECT amount FROM orders"
 bus = "system"
 [connector.out]
 type = "http-sink"

@@ -31,6 +31,14 @@ pub fn register(kinds: Registry) -> Registry {
         .with(Signatures)
 }
 
+fn add_late_rows(footprint: &mut Footprint, spec: &StreamSpec) {
+    if let Some(late) = &spec.late_topic {
+        footprint.outputs.push(late.clone());
+        let inputs = spec.inputs().iter();
+        footprint.copies = inputs.map(|input| (late.clone(), input.clone())).collect();
+    }
+}
+
 /// Returns the footprint of a stream or a materialized view.
 pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
     let repeats = if spec.state.is_none() {
@@ -49,11 +57,7 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
         dead_letters: Vec::from_iter(spec.dead_letter_topic()),
         ..Footprint::named(name)
     };
-    if let Some(late) = &spec.late_topic {
-        footprint.outputs.push(late.clone());
-        let inputs = spec.inputs().iter();
-        footprint.copies = inputs.map(|input| (late.clone(), input.clone())).collect();
-    }
+    add_late_rows(&mut footprint, spec);
     if let Some(view) = &spec.view {
         footprint.owned = footprint.outputs.clone();
         let rows = view.key_schema.as_ref().map_or(ADDED_ROWS, |_| KEYED_ROWS);
