@@ -29,7 +29,8 @@ TYPES = [
     ("jsonb", """'{"a":1,"b":2}'""", '{"b":2,"a":1}'),
 ]
 db = Client()
-producer = kafka.KafkaProducer(bootstrap_servers=BROKER)
+# With idempotence, this client ends at its first error of any kind.
+producer = kafka.KafkaProducer(bootstrap_servers=BROKER, enable_idempotence=False)
 
 
 def through_kafka(table, key, value, partition=None):
@@ -82,7 +83,7 @@ for write in (through_kafka, through_http):
         refused(write("lines", wrong, '{"line":1,"shop":"a"}'), f"expected {RIGHT}")
     for row in ('{"shop":"a"}', '{"shop":"a","line":null}', '{"shop":"a","line":"1"}', "[", "1"):
         refused(write("lines", RIGHT, row), 'expected {"shop":…,"line":…}')
-    for wrong in ("a", '{"shop":"a"}', None):
+    for wrong in ("a", '{"shop":"a"}'):
         refused(write("lines", wrong, None), 'expected {"shop":…,"line":…}')
 db.lists("SELECT n FROM lines", [])
 
@@ -94,9 +95,18 @@ for settings in ({}, {"partitioner": "murmur2_random", "enable.idempotence": Tru
     for key in (f'{{"id":{n}}}' for n in range(20)):
         other.produce("spread", key, key, on_delivery=lambda error, _, all_=errors: all_.append(error))
         other.flush()
-    stored = errors.count(None)
+    stored = sum(error is None for error in errors)
     assert stored == 20 if settings else 0 < stored < 20, errors
     db.lists("SELECT count(*) FROM spread", [stored])
+
+# The idempotent producer goes on after a refusal.
+[(home,)] = db.rows("SELECT _partition FROM spread WHERE id = 3")
+errors = []
+for key in ('{"id": 3}', '{"id":3}') * 3:
+    other.produce("spread", key, None, partition=home, on_delivery=lambda error, _: errors.append(error))
+    other.flush()
+same([error and error.name() for error in errors], ["INVALID_RECORD", None] * 3)
+db.lists("SELECT count(*) FROM spread", [19])
 
 # COPY has the lengths of INSERT.
 db.run("CREATE TABLE short (s varchar(2))")
