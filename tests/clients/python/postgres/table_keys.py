@@ -103,7 +103,7 @@ for settings in ({}, {"partitioner": "murmur2_random", "enable.idempotence": Tru
 [(home,)] = db.rows("SELECT _partition FROM spread WHERE id = 3")
 errors = []
 for key in ('{"id": 3}', '{"id":3}') * 3:
-    other.produce("spread", key, None, partition=home, on_delivery=lambda error, _: errors.append(error))
+    other.produce("spread", key=key, partition=home, on_delivery=lambda error, _: errors.append(error))
     other.flush()
 same([error and error.name() for error in errors], ["INVALID_RECORD", None] * 3)
 db.lists("SELECT count(*) FROM spread", [19])
