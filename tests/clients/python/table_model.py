@@ -5,6 +5,7 @@ PostgreSQL gets the same writes in a table for each maker, and must give the sam
 """
 
 import collections
+import contextlib
 import json
 import os
 import subprocess
@@ -114,9 +115,11 @@ def write_transaction():
     on_both(random.choice(["COMMIT", "COMMIT", "ROLLBACK"]))
 
 
-def send(topic, key, row, partition=None):
+def send(topic, key, row):
+    """Uses a new producer, because kafka-python repeats a refusal for all later records."""
     value = row and json.dumps(dict(zip(COLUMNS.split(", "), row, strict=True))).encode()
-    return producer.send(topic, key=key and key.encode(), value=value, partition=partition).get(60)
+    with contextlib.closing(KafkaProducer(bootstrap_servers=node.kafka)) as producer:
+        producer.send(topic, key=key and key.encode(), value=value).get(60)
 
 
 def write_producer():
@@ -231,7 +234,6 @@ def check(name, topic, number):
 
 try:
     ours = start()
-    producer = KafkaProducer(bootstrap_servers=node.kafka, acks="all")
     make_tables()
     for name, topic in TOPICS.items():
         add_readers(name, topic)
