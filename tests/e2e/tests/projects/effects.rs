@@ -251,7 +251,7 @@ fn a_change_reaches_the_readers_behind_another_view() {
              CREATE VIEW plain AS SELECT a, b, n * {factor} AS n FROM sales;
              CREATE MATERIALIZED VIEW sums AS SELECT {key}, sum(n) AS n FROM plain GROUP BY {key};
              CREATE MATERIALIZED VIEW top AS SELECT a, max(n) AS n FROM sums GROUP BY 1;
-             CREATE STREAM log AS SELECT * FROM top"
+             CREATE STREAM log AS SELECT * FROM \"top$changes\""
         ))
     };
     declare(1, "a").converge("apply");
