@@ -104,6 +104,10 @@ fn timers_expiry_and_a_table_of_ten_times_the_memory_are_exact_after_kills() {
         let numbers = first * per_hour..(first + ROUND_HOURS) * per_hour;
         let events = numbers.map(|number| model.event(random(number) % users, number / per_hour));
         produce(&node, "events", events);
+        if round == 0 {
+            // Its first records find the newest rows, which must not be those of the next round.
+            node.ok(&["wait", "function/lookups"]);
+        }
         if round < KILLS {
             // The delay moves the kill through the phases of a commit, and of the move to disk.
             std::thread::sleep(Duration::from_millis(random(round) % 300));
