@@ -263,7 +263,7 @@ def renames():
     member = Member("member", PORTS[0], "--replSet rs")
     Node()
     shop = initiate(member).client.shop
-    for name in ["top", "nested", "unset", "dropped", "former"]:
+    for name in ["top", "nested", "unset", "dropped"]:
         shop[name].insert_many({"_id": at, "hash": "HUSH", "token": "HUSH", "in": {}} for at in range(3))
     create(f"mongodb://{member.host}/shop", "--set tables=* --set exclude_columns=*.hash,*.token")
     run("wait connector/shop")
@@ -276,13 +276,11 @@ def renames():
             run("connector reset shop --to earliest --yes")
         for name in ["top", "nested", "unset"]:
             until_described(f"shop.{name} is held back")
-        compare(shop, "dropped", hidden={"token": 0})
         assert "HUSH" not in str([records(name) for name in ["top", "nested", "unset"]])
     run("connector accept shop unset")
+    run("connector create shop --replace --no-wait --set exclude_columns=*.hash,*.token,top.digest,nested.in")
     shop.unset.update_one({"_id": 1}, {"$unset": {"token": 1}, "$set": {"at": 2}})
-    compare(shop, "unset", hidden={"hash": 0, "token": 0})
-    run("connector create shop --replace --set exclude_columns=*.hash,*.token,top.digest")
-    compare(shop, "top", hidden={"digest": 0, "token": 0})
+    compare(shop, "unset", "top", "dropped", hidden={"hash": 0, "token": 0, "digest": 0})
     shop.top.rename("moved")
     until_described("shop.moved is held back")
     equal(records("moved"), [])
