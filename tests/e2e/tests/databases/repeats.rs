@@ -179,7 +179,7 @@ fn views_that_are_created_after_a_repeat_agree_with_the_database() {
     shop.sql(
         "CREATE MATERIALIZED VIEW revenue WITH (repeats = 'process') AS SELECT sum(amount) AS n FROM CHANGES;
          CREATE MATERIALIZED VIEW diamond AS SELECT max(n) AS n FROM revenue JOIN latest(TOPIC) ON id = n % 2;
-         CREATE STREAM fees AS SELECT id, fee FROM TOPIC",
+         CREATE STREAM fees AS SELECT id, fee FROM CHANGES",
     );
     shop.ok("wait");
     assert_eq!(

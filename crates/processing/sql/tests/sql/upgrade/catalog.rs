@@ -98,7 +98,7 @@ impl OpenFunction for Guests {
 }
 
 pub struct Catalog {
-    harness: Harness,
+    pub harness: Harness,
     deployments: watch::Sender<Vec<Deployment>>,
     meaning: Meaning,
     time_zone: Option<String>,
