@@ -21,19 +21,30 @@ pub(super) fn is_rename(hold: Option<&Hold>) -> bool {
 /// A table with excluded columns that was captured, and that the catalog lacks now.
 pub(super) struct Former {
     pub name: TableName,
-    /// `None` if neither a position nor its schema has its id.
-    pub id: Option<u64>,
-    /// Names of the captured columns, which stand for a missing `id`.
-    pub columns: Vec<String>,
+    pub identity: Identity,
     pub excluded: BTreeMap<String, usize>,
     pub excluded_ids: BTreeMap<String, u32>,
+}
+
+/// The mark by which a table is recognized under another name.
+pub(super) enum Identity {
+    /// [`Table::id`], from a position.
+    Id(u64),
+    /// [`Table::oid`], from a schema.
+    Oid(u64),
+    /// Names of the captured columns, from a schema without that number.
+    Columns(Vec<String>),
 }
 
 impl Former {
     /// Returns the reason why a new table may be this one, and show an excluded column.
     pub fn renamed_table(&self, connector: &str, scope: &Scope, table: &Table) -> Option<String> {
-        let has_columns = || self.columns.iter().all(|it| table.column(it).is_some());
-        if !self.id.map_or_else(has_columns, |id| id == table.id) {
+        let is_same = match &self.identity {
+            Identity::Id(id) => *id == table.id,
+            Identity::Oid(oid) => *oid == u64::from(table.oid),
+            Identity::Columns(names) => names.iter().all(|it| table.column(it).is_some()),
+        };
+        if !is_same {
             return None;
         }
         let is_shown = |old: &&str| match (self.excluded_ids.get(*old), self.excluded.get(*old)) {
@@ -116,8 +127,7 @@ impl Capture {
     pub(super) fn former(&self) -> Former {
         Former {
             name: self.name.clone(),
-            id: Some(self.position.table_id),
-            columns: Vec::new(),
+            identity: Identity::Id(self.position.table_id),
             excluded: self.position.excluded.clone(),
             excluded_ids: self.position.excluded_ids.clone(),
         }

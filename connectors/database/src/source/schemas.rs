@@ -3,7 +3,7 @@
 //! The objects are closed, so that the registry accepts a new column. A dropped column stays as a
 //! deprecated property, because older records have it and views may select it.
 
-use super::renames::Former;
+use super::renames::{Former, Identity};
 use super::{Column, Encoding, Format, Scope, Table, TableName, Type, debezium};
 use millstream_connect::changes::TRANSFORMED;
 use millstream_connect::{OperatorError, SourceContext};
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 const FORMAT_KEYWORD: &str = "millstream.format";
 /// Keyword with [`Table::left_out`] and [`Table::left_out_ids`], which must outlast a reset.
 const LEFT_OUT_KEYWORD: &str = "millstream.left_out";
-/// Keyword with [`Table::id`] of a table that has such columns. It recognizes the table after a rename.
+/// Keyword with [`Table::oid`] of a table that has such columns. It recognizes the table after a rename.
 const TABLE_ID_KEYWORD: &str = "millstream.table_id";
 /// Keyword with [`Table::renamed`].
 const RENAMED_KEYWORD: &str = "millstream.renamed";
@@ -33,8 +33,10 @@ pub(super) fn former_table(text: &str) -> Option<Former> {
     let present = properties.filter(|(_, property)| property.get("deprecated").is_none());
     Some(Former {
         name: TableName::parse(schema["title"].as_str()?, "")?,
-        id: schema[TABLE_ID_KEYWORD].as_u64(),
-        columns: present.map(|(name, _)| name).collect(),
+        identity: match schema[TABLE_ID_KEYWORD].as_u64() {
+            Some(oid) => Identity::Oid(oid),
+            None => Identity::Columns(present.map(|(name, _)| name).collect()),
+        },
         excluded,
         excluded_ids,
     })
@@ -192,9 +194,8 @@ impl<'a> Schemas<'a> {
     fn rename_keywords(&self) -> String {
         let table = self.table;
         let mut members = String::new();
-        // The id of a limited table is a hash of its columns.
-        if !table.left_out.is_empty() && table.id != 0 && !table.is_limited {
-            members += &format!(r#""{TABLE_ID_KEYWORD}":{},"#, table.id);
+        if !table.left_out.is_empty() && table.oid != 0 {
+            members += &format!(r#""{TABLE_ID_KEYWORD}":{},"#, table.oid);
         }
         if !table.renamed.is_empty() {
             members += &format!(r#""{RENAMED_KEYWORD}":{},"#, json!(table.renamed));

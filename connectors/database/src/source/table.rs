@@ -69,6 +69,8 @@ pub struct Table {
     /// Identity of the table, or 0 if the database has none. A table whose identity changes is
     /// copied again.
     pub id: u64,
+    /// The database's own number of the table, or 0. Unlike `id`, it outlasts a reset.
+    pub oid: u32,
     /// Number that changes when the table is rewritten, or 0. A table whose columns change in a
     /// rewrite is copied again.
     pub storage: u64,

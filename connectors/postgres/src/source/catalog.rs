@@ -395,6 +395,7 @@ fn relation(row: &Row) -> Result<Relation, OperatorError> {
             name: TableName::new(get(row, 1)?, get(row, 2)?),
             // A table that is published again may have missed changes, so it counts as another one.
             id: entry.unwrap_or_default().into(),
+            oid,
             storage: get::<i64>(row, 8)?.unsigned_abs(),
             revision: get::<Option<i64>>(row, 27)?
                 .unwrap_or_default()

@@ -8,7 +8,7 @@ use super::Session;
 use crate::source::capture::{Capture, Opening, Outcome};
 use crate::source::doubt::HIDDEN_KEYS;
 use crate::source::position::{Coverage, Hold, Stage, TablePosition};
-use crate::source::renames::{Former, RENAMED};
+use crate::source::renames::{Former, Identity, RENAMED};
 use crate::source::schemas::{Schemas, former_table};
 use crate::source::table::topic_name;
 use crate::source::{Database, Refused, Table, TableName};
@@ -304,7 +304,8 @@ impl<D: Database> Session<D> {
             // A reset makes all tables new. Without an id, one that has a schema counts as known.
             let subject = value_subject(&capture.topic);
             let is_known = self.context.schemas.latest(&subject).is_some();
-            let mut missing = missing.iter().filter(|it| it.id.is_some() || !is_known);
+            let is_guess = |it: &Former| matches!(it.identity, Identity::Columns(_));
+            let mut missing = missing.iter().filter(|it| !(is_known && is_guess(it)));
             reason = missing.find_map(|it| it.renamed_table(connector, &self.scope, &table));
         }
         if let Some(reason) = reason {
