@@ -324,6 +324,42 @@ fn nothing_else_may_spoil_the_table_of_a_step() {
 }
 
 #[test]
+fn a_step_stops_where_its_table_would_be_wrong() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql(&format!(
+        "{PEOPLE}; INSERT INTO people VALUES (1, 'a', 1);
+         CREATE STREAM own AS SELECT id FROM people WHERE tenant = 'a'; SELECT 1"
+    ));
+    ok(&node, "topic alter own --partitions 7");
+    shop.sql("DELETE FROM people; CREATE STREAM behind AS SELECT id FROM own");
+    for (name, words) in [("own", "its output"), ("behind", "its input")] {
+        let failure = eventually(&format!("{name} has failed"), TIMEOUT, || {
+            let described = node.ok(&["stream", "describe", name]);
+            described.contains("more partitions").then_some(described)
+        });
+        assert_contains(&failure, &[words]);
+    }
+
+    ok(
+        &node,
+        "topic create lossy -c primary.key=id -c cleanup.policy=compact,delete",
+    );
+    shop.produce("lossy", "{\"id\":1}|{\"id\":1}\n");
+    ok(&node, "topic empty lossy --yes");
+    deploy(
+        &node,
+        "copy",
+        KEEP,
+        "-i lossy -t copy --same-schema --no-wait",
+    );
+    assert_contains(
+        &node.fails(&["wait", "function/copy"]),
+        &["lost its first records"],
+    );
+}
+
+#[test]
 fn reprocess_turns_earlier_events_into_a_table() {
     let node = Node::start(&[]);
     let shop = Shop(&node);

@@ -479,7 +479,7 @@ fn a_captured_table_keeps_its_options_and_its_read_columns() {
         1,
         &["view/a: topic/db.public.orders loses the column \"buyer\""],
     );
-    folder.rows("CREATE STREAM events AS SELECT id FROM \"db.public.orders\"");
+    folder.rows("CREATE STREAM events AS SELECT id FROM \"db.public.orders$changes\"");
     declare(", exclude_columns = 'orders.city'", "").expect(
         "diff",
         0,

@@ -39,7 +39,9 @@ impl Host {
         let cause = match written {
             Written::Table => return None,
             Written::Events(reason) => {
-                format!("because {reason}; read \"{table}$changes\" if that is intended")
+                format!(
+                    "because {reason}; read \"{table}$changes\" if that is intended. Unless it sets other keys, its records show the table's keys, even if it masks their columns"
+                )
             }
             Written::EventsAsBefore => way_to_table(key, table),
         };

@@ -9,7 +9,7 @@ use crate::object::{Footprint, Keys, Surroundings, Written, key_of};
 use crate::repeats::Footprints;
 use crate::{DeploymentKey, Error, Failure, Outcome, Output, TopicView, Topics};
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, PRIMARY_KEY};
+use millstream_types::{ErrorKind, PRIMARY_KEY, SQL_TABLE};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -62,7 +62,10 @@ impl Step<'_> {
         };
         let topics = self.topics;
         topics.check_writable(name)?;
-        start::create_topic(topics, name, partitions, &table_options(&input)).await?;
+        if topics.topic(name).is_none() {
+            self.require_all_rows(&input).await?;
+            start::create_topic(topics, name, partitions, &table_options(&input)).await?;
+        }
         let Some(output) = topics.topic(name).filter(|it| !it.is_table()) else {
             return Ok(true);
         };
@@ -72,9 +75,26 @@ impl Step<'_> {
                 return Ok(matches!(self.decide(false), Some((_, Written::Table))));
             }
         }
+        self.require_all_rows(&input).await?;
         topics.compact(name).await?;
         topics.declare_key(name, &key_of(&input)).await?;
         Ok(true)
+    }
+
+    /// Refuses a new table that would lack rows although the step starts at the earliest records.
+    async fn require_all_rows(&self, input: &TopicView) -> Result<(), Error> {
+        let flow = &self.own.behavior;
+        if !flow.reads_stored
+            || !flow.history.is_empty()
+            || !self.topics.has_lost_start(input).await?
+        {
+            return Ok(());
+        }
+        let name = &input.name;
+        let message = format!(
+            "the table {name:?} has lost its first records, so the output would lack rows: create that table again, or read \"{name}$changes\" for the remaining changes as events"
+        );
+        Err(Error::new(ErrorKind::Invalid, message))
     }
 }
 
@@ -102,16 +122,32 @@ impl TableOutput {
         }
     }
 
-    /// Refuses the records of an input that has got another key.
+    /// Refuses the records of an input that has got another key, and topics in which a key can be in
+    /// several partitions. Tasks would apply its versions in any order, or delete only one.
     pub fn check_key(&self, topics: &dyn Topics, input: &str) -> Result<(), Error> {
         let name = &self.name;
-        let [theirs, own] = [input, name].map(|name| topics.topic(name).map(|it| key_of(&it)));
-        let Some((theirs, own)) = theirs.zip(own).filter(|(theirs, own)| theirs != own) else {
+        let Some((from, to)) = topics.topic(input).zip(topics.topic(name)) else {
             return Ok(());
         };
-        let message = format!(
-            "its input {input:?} now has the primary key {theirs:?}, and its output {name:?} has {own:?}: delete the output, and reset it to earliest"
-        );
+        let again = "delete the output, and reset it to earliest";
+        let [theirs, own] = [&from, &to].map(key_of);
+        // `INSERT` keeps each key in its first partition.
+        let has_moved_keys = topics.has_grown(from.id) && !from.configs.contains_key(SQL_TABLE);
+        let message = if theirs != own {
+            format!(
+                "its input {input:?} now has the primary key {theirs:?}, and its output {name:?} has {own:?}: {again}"
+            )
+        } else if topics.has_grown(to.id) {
+            format!(
+                "its output {name:?} has got more partitions, so earlier rows would stay beside their changes: {again}"
+            )
+        } else if has_moved_keys {
+            format!(
+                "its input {input:?} has got more partitions, so the changes of a row have no order: create that topic again, then {again}; or use a materialized view"
+            )
+        } else {
+            return Ok(());
+        };
         Err(Error::new(ErrorKind::Invalid, message))
     }
 

@@ -27,7 +27,6 @@ use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
 use millstream_dataflow::{Unnest, with_marks};
 use millstream_schema::layout::{Layout, TIMESTAMP};
-use millstream_schema::primary_key::primary_key;
 use millstream_schema::{Encoder, keyword};
 use millstream_sql_dialect::{
     CHANGES_SUFFIX, LATEST_SUFFIX, guard_condition, guard_expression, is_encoded, name_columns,
@@ -138,8 +137,9 @@ pub(crate) async fn spec(
             ..header.spec(&program.input, &typed_columns(&program.schema))?
         };
         spec.add_read_columns(&program.input, &program.layout, &program.projection);
-        let key = primary_key(&program.input, context.schemas.as_ref());
-        if !key.is_empty() && context.semantics.meaning >= Meaning::TABLES {
+        // A repeated statement keeps its meaning, and is the way to a table for an earlier stream.
+        let input = context.log.topic(&program.input);
+        if input.is_some_and(|topic| topic.is_table()) {
             let mut steps = program.steps.iter();
             spec.keeps_all_rows = !steps.any(|step| matches!(step, Step::Filter(_)));
             spec.unchanged_columns = Some(unchanged_columns(&program));
