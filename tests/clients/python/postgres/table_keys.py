@@ -87,6 +87,15 @@ for write in (through_kafka, through_http):
         refused(write("lines", wrong, None), 'expected {"shop":…,"line":…}')
 db.lists("SELECT n FROM lines", [])
 
+# Compaction would replace a valid row by an invalid one.
+db.run("CREATE TABLE typed (id int PRIMARY KEY, n int, s varchar(2), m int NOT NULL)")
+for write in (through_kafka, through_http):
+    same(write("typed", '{"id":1}', '{"id":1,"s":"ab","m":0}'), None)
+    refused(write("typed", '{"id":1}', '{"id":1,"s":"abc","m":1}'), "too long for type varchar(2)")
+    refused(write("typed", '{"id":1}', '{"id":1,"n":"x","m":1}'), "expected an integer")
+    refused(write("typed", '{"id":1}', '{"id":1}'), "required")
+db.gives("SELECT s, m FROM typed", [("ab", 0)])
+
 # The default partitioner of librdkafka is not Kafka's. It gets only some keys right.
 db.run("CREATE TABLE spread (id int PRIMARY KEY) WITH (partitions = 4)")
 for settings in ({}, {"partitioner": "murmur2_random", "enable.idempotence": True}):
@@ -108,12 +117,14 @@ for key in ('{"id": 3}', '{"id":3}') * 3:
 same([error and error.name() for error in errors], ["INVALID_RECORD", None] * 3)
 db.lists("SELECT count(*) FROM spread", [19])
 
-# COPY has the lengths of INSERT.
-db.run("CREATE TABLE short (s varchar(2))")
-try:
-    with db.connection.cursor().copy("COPY short FROM STDIN") as copy:
-        copy.write("ab  \nabc\n")
-    state = None
-except psycopg.Error as error:
-    state = error.sqlstate
-same(state, "22001")
+# COPY has the limits of INSERT.
+db.run("CREATE TABLE short (s varchar(2), n numeric)")
+for line, words in [("abc\t1", "too long"), ("a\t-1e-20", "too small"), ("a\t0.0000000000000000015", "too small")]:
+    try:
+        with db.connection.cursor().copy("COPY short FROM STDIN") as copy:
+            copy.write(f"ab  \t1e-18\n{line}\n")
+        reason = None
+    except psycopg.DataError as error:
+        reason = str(error)
+    refused(reason, "row 2: ")
+    refused(reason, words)

@@ -3,13 +3,16 @@
 //! structs, maps, `_key` and `_value`, which can have several types.
 
 use super::{Binder, Bound, Value};
+use crate::functions::decimals::{ROUNDED_FORMULA, Size};
 use crate::functions::kernel::KernelCall;
 use crate::signatures::{Context, can_cast};
 use crate::types::{Category, Modifier, Type, Written, is_encoded};
 use crate::{Error, SqlState};
 use arrow::datatypes::{DataType, FieldRef, Schema};
-use datafusion::common::{DataFusionError, Result};
-use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::common::{DataFusionError, Result, ScalarValue};
+use datafusion::logical_expr::{Expr, LogicalPlan, lit};
+use millstream_schema::FREE_NUMERIC;
+use millstream_upgrade::Meaning;
 
 /// The table to which a statement writes the rows of a query.
 pub struct Targets {
@@ -53,7 +56,7 @@ impl Binder<'_> {
 }
 
 impl Target<'_> {
-    fn assign(&self, binder: &Binder<'_>, value: Value) -> Result<Value> {
+    fn assign(&self, binder: &Binder<'_>, mut value: Value) -> Result<Value> {
         let Some(kind) = self.wanted(&value) else {
             return Ok(value);
         };
@@ -65,7 +68,10 @@ impl Target<'_> {
             kind: kind.clone(),
             modifier: digits(layout),
         };
-        let mut value = binder.cast(value, &written)?;
+        if *layout == FREE_NUMERIC && binder.meaning >= Meaning::TABLES {
+            value = with_kept_digits(binder, value)?;
+        }
+        value = binder.cast(value, &written)?;
         if layout.is_string() {
             value = value.in_layout(layout)?;
         }
@@ -112,6 +118,20 @@ impl Target<'_> {
         );
         state.error(reason).into()
     }
+}
+
+/// Rounds a number with more places than a free `numeric` has as a product is rounded, so that a small
+/// one fails.
+fn with_kept_digits(binder: &Binder<'_>, mut value: Value) -> Result<Value> {
+    if value.kind == Type::Unknown && value.text().is_some() {
+        value = binder.convert(value, &Type::Numeric)?;
+    }
+    if Size::of(&value.layout).scale <= Size::of(&FREE_NUMERIC).scale {
+        return Ok(value);
+    }
+    let one = lit(ScalarValue::Decimal128(Some(1), 1, 0));
+    let rounded = ROUNDED_FORMULA.call(vec![value.expr, lit("*"), one], &FREE_NUMERIC);
+    Ok(Value::new(rounded, Type::Numeric, FREE_NUMERIC))
 }
 
 fn is_json_array(text: &str) -> bool {

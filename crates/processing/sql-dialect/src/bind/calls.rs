@@ -63,6 +63,7 @@ impl Binder<'_> {
     /// Binds a call of a function or an operator, as if a statement had written it.
     pub(super) fn call(&self, name: &str, args: Vec<Value>) -> Result<Value> {
         let kinds = [Kind::Operator, Kind::Function, Kind::Rows];
+        let args = self.padded_alike(name, args);
         let (signature, call) = self.resolve(name, &kinds, args)?;
         let mut all = IMPLEMENTATIONS.iter().copied().flatten();
         let found = all.find(|(other, _)| *other == signature.implementation);

@@ -11,6 +11,8 @@ use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::utils::split_binary;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator, binary_expr, lit, when};
+use millstream_schema::Comparison;
+use millstream_upgrade::Meaning;
 
 pub(super) const IMPLEMENTATIONS: &[(&str, Implementation)] =
     &[("compare", compare), ("compare_as", compare_as)];
@@ -27,6 +29,21 @@ const OPERATORS: [(&str, Operator); 6] = [
 impl Binder<'_> {
     pub(super) fn compare(&self, left: Value, symbol: &str, right: Value) -> Result<Value> {
         self.call(symbol, vec![left, right])
+    }
+
+    /// Lets a text that is compared with a `char(n)` count as one, as PostgreSQL's `varchar` does.
+    /// Drivers send their strings in that type, with the spaces that they have read from the column.
+    pub(super) fn padded_alike(&self, symbol: &str, mut args: Vec<Value>) -> Vec<Value> {
+        const PADDED: Type = Type::Captured(Comparison::Padded);
+        if self.meaning >= Meaning::TABLES
+            && OPERATORS.iter().any(|(other, _)| *other == symbol)
+            && args.iter().any(|arg| arg.kind == PADDED)
+        {
+            for text in args.iter_mut().filter(|arg| arg.kind == Type::Text) {
+                text.kind = PADDED;
+            }
+        }
+        args
     }
 
     pub(super) fn is_not_distinct(&self, left: Value, right: Value) -> Result<Expr> {

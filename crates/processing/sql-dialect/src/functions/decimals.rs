@@ -294,7 +294,7 @@ fn formula(args: &Arguments<'_>, keeps_digits: bool) -> Result<ArrayRef> {
             let [left, right] = [(left, of_left), (right, of_right)]
                 .map(|(number, scale)| unscaled_as_float(number, scale));
             return Err(SqlState::OutOfRange.error(format!(
-                "{left:?} {symbol} {right:?} is too small for a numeric with {scale} decimal places; cast a side to more places, as in numeric(50,40), or to float8"
+                "{left:?} {symbol} {right:?} is too small for a numeric with {scale} decimal places; use a type with more, such as numeric(50,40), or float8"
             )));
         }
         Ok(result)

@@ -104,10 +104,7 @@ fn misspelling(
             "{:.200}: the table's primary key with the values of the row, in just this spelling",
             String::from_utf8_lossy(expected)
         ),
-        Some(Err(reason)) => format!(
-            "{} with the table's primary key, and the same values in the row ({reason})",
-            form()
-        ),
+        Some(Err(reason)) => format!("{} and a valid row with the same values: {reason}", form()),
         None => format!("{} with the table's primary key", form()),
     };
     let given = key.map_or("missing".into(), String::from_utf8_lossy);

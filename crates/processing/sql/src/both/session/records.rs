@@ -536,7 +536,16 @@ fn spelled(column: ArrayRef, target: &FieldRef) -> Result<ArrayRef, String> {
                 .ok_or_else(|| format!("{text:?} is not an interval such as '1 day 02:30:00'"))
         },
         _ if is_text && target.data_type().is_decimal() => {
-            return plain_digits(&column).map_err(|error| error.to_string());
+            let numbers = plain_digits(&column).map_err(|error| error.to_string())?;
+            let texts = numbers.as_string::<i32>();
+            if *target.data_type() == FREE_NUMERIC
+                && let Some(text) = texts.iter().flatten().find(|text| is_too_small(text))
+            {
+                return Err(format!(
+                    "{text:.50} is too small for a numeric with 18 decimal places"
+                ));
+            }
+            return Ok(numbers);
         }
         _ => return Ok(column),
     };
@@ -544,6 +553,13 @@ fn spelled(column: ArrayRef, target: &FieldRef) -> Result<ArrayRef, String> {
     let texts = texts.as_string::<i32>().iter();
     let spelled = texts.map(|text| text.map(spell).transpose());
     Ok(Arc::new(spelled.collect::<Result<StringArray, _>>()?))
+}
+
+/// Returns whether the 18 places of a free `numeric` would leave a number fewer than 6 of its digits.
+fn is_too_small(text: &str) -> bool {
+    let digits = text.trim().trim_start_matches(['+', '-', '0']);
+    let rest = digits.strip_prefix(".0000000000000");
+    rest.is_some_and(|rest| rest.trim_end_matches('0').len() > 5)
 }
 
 /// Returns arrays whose elements are not yet values of `item`, and reads texts such as `{a,b}`.
