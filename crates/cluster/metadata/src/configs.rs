@@ -611,6 +611,7 @@ fn decide_changes(
             check_disabling_remote_storage(before, &config)?;
             let topic = find(image, topic)?;
             check_keeps_state(&topic.name, &topic.config, &config)?;
+            crate::tables::check_key(image, topic, &config)?;
             crate::functions::check_topic(image, &topic.name, &config)?;
         }
         Resource::Group(_) => {

@@ -2,8 +2,8 @@
 
 use crate::features::LEVEL_OF_TABLES;
 use crate::record::TopicConfigRecord;
-use crate::{Image, Record, Topic};
-use millstream_types::{PRIMARY_KEY, primary_key_option};
+use crate::{Error, Image, Record, Topic};
+use millstream_types::{PRIMARY_KEY, SQL_TABLE, TopicConfig, primary_key_option};
 use millstream_upgrade::table::{self, Marks};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,6 +56,33 @@ pub(crate) fn declare_earlier<'a>(
         }
     }
     records
+}
+
+/// Refuses another key for a table of `CREATE TABLE`, whose rows would stay under their old keys.
+pub(crate) fn check_key(image: &Image, topic: &Topic, next: &TopicConfig) -> Result<(), Error> {
+    let key = &next.primary_key;
+    let is_of_sql = topic
+        .overrides
+        .get(SQL_TABLE)
+        .is_some_and(|it| it == "true");
+    if !is_of_sql || key.is_empty() || *key == topic.config.primary_key {
+        return Ok(());
+    }
+    let marks = Marks {
+        options: &topic.overrides,
+        key_schemas: Vec::new(),
+        value_schemas: schemas(image, &format!("{}-value", topic.name)),
+        has_source: false,
+    };
+    if table::key(&marks).as_ref() == Some(key) {
+        return Ok(());
+    }
+    let reason = format!(
+        "the table {:?} can't get the key ({}), because CREATE TABLE has fixed its key; create a table with that key, and copy the rows with INSERT",
+        topic.name,
+        key.join(", ")
+    );
+    Err(Error::ConfigRefused { reason })
 }
 
 /// Returns the texts of a subject's schemas, newest first.

@@ -101,8 +101,12 @@ pub struct StreamSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_changes: bool,
     /// Time zone and version of meaning when the statement ran.
-    #[serde(default)]
+    #[serde(default = "first_semantics")]
     pub semantics: Semantics,
+}
+
+fn first_semantics() -> Semantics {
+    Semantics::default().with(millstream_upgrade::Meaning::FIRST)
 }
 
 impl DeploymentSpec for StreamSpec {
