@@ -11,7 +11,7 @@ use crate::remainders::{Remainders, Work};
 use crate::transaction::{Changes, PartitionChanges};
 use millstream_record::{Columns, Limits as RecordLimits, split};
 use millstream_runtime::{Backoff, Runtime};
-use millstream_sql::{Error, decode_fetched};
+use millstream_sql::{Error, SqlState, decode_fetched};
 use millstream_task::{
     CommittedOffset, Error as TaskError, Fetched, Producer, TopicView, Topics, between_steps,
 };
@@ -184,6 +184,7 @@ impl Commits {
     /// Fails if a partition that was read has new records besides those `appended`. Of two commits
     /// that each write what the other has read, at least one sees the other after its appends.
     async fn check_reads(&self, checked: &Checked, appended: &Changes) -> Result<(), Error> {
+        self.check_exist(&checked.read)?;
         for (partition, end) in &checked.read {
             let batches = appended.0.get(partition).map(PartitionChanges::batches);
             let own: usize = batches.iter().flatten().map(|(_, batch)| batch.count).sum();
@@ -195,6 +196,17 @@ impl Commits {
             }
         }
         Ok(())
+    }
+
+    /// Fails if the topic of a partition that was read is gone. Another can have its name.
+    pub(crate) fn check_exist(&self, read: &BTreeMap<TopicPartition, Offset>) -> Result<(), Error> {
+        let image = self.remainders.quorum.image();
+        if read.keys().all(|one| image.topic(one.topic).is_some()) {
+            return Ok(());
+        }
+        Err(SqlState::SerializationFailure.error(
+            "could not serialize access: a table was dropped after this transaction had used it; run the transaction again",
+        ))
     }
 
     /// Returns an id for a remainder, which also names the group of its witness.

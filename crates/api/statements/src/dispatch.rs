@@ -186,7 +186,9 @@ impl Statements {
                 Command::DropTable(table) => self.drop_alone(client, &table).await,
                 Command::CreateIndex(table) => self.create_index(client, &request, &table),
                 Command::CreateTable(table) => self.create_table(client, &request, &table).await,
-                Command::CreateView(view) => self.create_view(client, &view).await,
+                Command::CreateView(view) => {
+                    self.create_view(client, &view, &request.pending).await
+                }
                 Command::DropView { name, if_exists } => {
                     self.drop_view(client, &name, if_exists).await
                 }
@@ -244,12 +246,18 @@ impl Statements {
             let command = Command::parse(&request.sql)?;
             if needs_committed_drops(&command, &request.sql, transaction) {
                 self.commit(client, transaction.take_early()).await?;
+                let warning = "this statement has a name that the transaction has dropped, so it has committed the transaction so far";
+                client.warnings.lock().insert(warning.to_owned());
             }
+            self.commits.check_exist(&transaction.pins.ends())?;
             let (client, request) = transaction.show(transaction.changes(), client, &request);
             let is_pending = |name: &str| request.pending.0.contains_key(name);
             let outcome = match &command {
                 Command::Write(write) => self.write(&client, &request, write, transaction).await,
-                Command::DropTable(table) => self.drop_table(&client, table, transaction).await,
+                Command::DropTable(table) => {
+                    self.note_ends(&table.name, transaction).await;
+                    self.drop_table(&client, table, transaction).await
+                }
                 Command::CreateTable(table) if is_pending(&table.name) => {
                     self.create_pending_table(&client, &request, table, transaction)
                         .await
@@ -344,14 +352,15 @@ impl Statements {
 }
 
 /// Returns whether a statement takes effect at once, and may need a name that the transaction has
-/// dropped. Any word counts as a name.
+/// dropped. Any word of a stream or materialized view counts as a name.
 fn needs_committed_drops(command: &Command, sql: &str, transaction: &Transaction) -> bool {
     let words = |text: &str| {
         let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
         BTreeSet::from_iter(words.map(str::to_ascii_lowercase))
     };
     match command {
-        Command::CreateStream | Command::CreateView(_) => {
+        Command::CreateView(view) => transaction.pending_tables().0.contains_key(&view.name),
+        Command::CreateStream => {
             let used = words(sql);
             let pending = transaction.pending_tables();
             pending.0.keys().any(|name| words(name).is_subset(&used))

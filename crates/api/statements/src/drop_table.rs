@@ -8,7 +8,7 @@ use crate::tables::require_sql_table;
 use crate::transaction::{Changes, Definition, Dropped};
 use crate::{Statements, Transaction};
 use millstream_access::{Caller, Right};
-use millstream_sql::{DropTable, Error, NewTable, Outcome, StreamSpec};
+use millstream_sql::{DropTable, Error, NewTable, Outcome, StreamSpec, is_sql_table};
 use millstream_task::{DeploymentKind, DeploymentSpec, check_not_internal, matches_pattern};
 use std::sync::atomic::Ordering;
 
@@ -86,6 +86,23 @@ impl Statements {
                 )
             }),
         })
+    }
+
+    /// Notes the ends of a table before its `DROP`. One that cannot be read can still be dropped.
+    pub(crate) async fn note_ends(&self, name: &str, transaction: &mut Transaction) {
+        let topics = &self.streams.topics;
+        let Some(table) = topics.topic(name).filter(is_sql_table) else {
+            return;
+        };
+        if transaction.pending_tables().0.contains_key(name) {
+            return;
+        }
+        for partition in table.topic_partitions() {
+            let Ok(end) = topics.log_end(partition).await else {
+                return;
+            };
+            transaction.ends_at_drop.insert(partition, end);
+        }
     }
 
     /// Commits a transaction that has dropped tables. All checks precede the first change.

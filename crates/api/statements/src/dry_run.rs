@@ -181,7 +181,7 @@ impl Statements {
             )));
         }
         change.may_resolve = true;
-        Ok(client.session.check_view(view).await?)
+        Ok(client.session.check_view(view, &Default::default()).await?)
     }
 
     async fn try_function(

@@ -11,7 +11,7 @@ use millstream_quorum::Handle as Quorum;
 use millstream_sql::objects::PlainViewSpec;
 use millstream_sql::system_rows::ViewRow;
 use millstream_sql::{
-    CreateView, Error, Meaning, OnExisting, Outcome, SavedViews, has_same_tokens,
+    CreateView, Error, Meaning, OnExisting, Outcome, PendingTables, SavedViews, has_same_tokens,
 };
 use millstream_task::Author;
 use millstream_task::object::parse_spec;
@@ -105,11 +105,12 @@ impl Statements {
         &self,
         client: &Client,
         view: &CreateView,
+        pending: &PendingTables,
     ) -> Result<Outcome, Error> {
         const TAG: &str = "CREATE VIEW";
         let name = &view.name;
         crate::tables::check_new_name(client, name)?;
-        client.session.check_view(view).await?;
+        client.session.check_view(view, pending).await?;
         let _guard = self.streams.ddl_lock.lock().await;
         if self.streams.topics.topic(name).is_some() {
             return Err(Error::AlreadyExists {

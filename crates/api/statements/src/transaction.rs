@@ -28,6 +28,8 @@ pub struct Transaction {
     earlier_pins: usize,
     /// Set once two statements have added pins, which then need not show one moment.
     has_staggered_pins: bool,
+    /// Ends of the partitions of each table at its `DROP`.
+    pub(crate) ends_at_drop: BTreeMap<TopicPartition, Offset>,
     pub(crate) has_lasting_effects: bool,
 }
 
@@ -179,10 +181,16 @@ impl Transaction {
     /// Returns the ends of the partitions that must have no later record at the commit.
     pub(crate) fn reads(&self) -> BTreeMap<TopicPartition, Offset> {
         let is_one_moment = self.is_empty() && !self.has_staggered_pins;
-        if self.isolation != Isolation::Serializable || is_one_moment {
-            return BTreeMap::new();
+        // In PostgreSQL, another writer would wait for the commit, and write to the new table.
+        let pending = self.pending_tables();
+        let is_replaced = |one: &&Dropped| matches!(pending.0.get(&one.topic.name), Some(Some(_)));
+        let replaced = BTreeSet::from_iter(self.drops().filter(is_replaced).map(|it| it.topic.id));
+        let mut ends = self.ends_at_drop.clone();
+        ends.retain(|partition, _| replaced.contains(&partition.topic));
+        if self.isolation == Isolation::Serializable && !is_one_moment {
+            ends.extend(self.pins.ends());
         }
-        self.pins.ends()
+        ends
     }
 
     /// Returns a client and a request whose queries see the transaction with these changes.

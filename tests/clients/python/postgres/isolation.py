@@ -1,6 +1,7 @@
 """Two sessions at each isolation level end as in PostgreSQL, whose URL is the argument."""
 
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 from client import Client, eventually, same
@@ -93,3 +94,15 @@ db.fails(COUNT, "40001", "log")
 db.run(f"ROLLBACK; BEGIN ISOLATION LEVEL SERIALIZABLE; {ONE}")
 other.run("UPDATE a SET n = n - 10 WHERE id = 1; UPDATE b SET n = n + 10")
 db.fails("SELECT n FROM b; COMMIT", "40001")
+db.run(f"BEGIN; {COUNT}")
+other.run("DROP TABLE log; CREATE TABLE log AS SELECT 0 AS n")
+db.fails(COUNT, "40001", "dropped")
+db.run("ROLLBACK")
+
+# A query beside a replacement reads the old table or the whole new one.
+REPLACE = "DROP TABLE log; CREATE TABLE log (n int); INSERT INTO log VALUES (1), (-1)"
+replaced = ThreadPoolExecutor().submit(lambda: [other.run(REPLACE) for _ in range(5)])
+reader = Client()
+while not replaced.done():
+    reader.lists("SELECT sum(n) FROM log", [0])
+replaced.result()

@@ -96,11 +96,11 @@ db.fails("COMMIT", "42P01", "two")
 db.lists("SELECT note FROM one UNION ALL SELECT note FROM two", ["new"])
 
 # Others use a dropped table until COMMIT, which fails if it has got a reader or another table has its name.
-for change, state in [("CREATE MATERIALIZED VIEW reader AS SELECT count(*) FROM one", "22000"), ("DROP TABLE one CASCADE; CREATE TABLE one AS SELECT 'new' AS note", "40001")]:
+for change, state in [("INSERT INTO one VALUES ('new')", "40001"), ("CREATE MATERIALIZED VIEW reader AS SELECT count(*) FROM one", "22000"), ("DROP TABLE one CASCADE; CREATE TABLE one AS SELECT 'new' AS note", "40001")]:
     db.run("BEGIN; DROP TABLE one CASCADE; CREATE TABLE one AS SELECT 1 AS n")
-    other.lists("SELECT note FROM one", ["new"])
+    other.lists("SELECT DISTINCT note FROM one", ["new"])
     other.run(change)
-    db.fails("COMMIT", state, "one")
+    db.fails("COMMIT", state)
 # A row that the new table refuses leaves the old one.
 db.fails("DROP TABLE one; CREATE TABLE one WITH (max.message.bytes = 500) AS SELECT repeat('x', 600) AS n", "22000")
 db.lists("SELECT note FROM one", ["new"])

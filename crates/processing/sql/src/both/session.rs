@@ -186,8 +186,16 @@ impl Session {
     ///
     /// # Errors
     /// As for [`Self::query`].
-    pub async fn check_view(&self, view: &CreateView) -> Result<(), Error> {
-        self.start(Request::new(&view.query), Goal::View(view.name.clone()))
+    pub async fn check_view(
+        &self,
+        view: &CreateView,
+        pending: &PendingTables,
+    ) -> Result<(), Error> {
+        let request = Request {
+            pending: pending.clone(),
+            ..Request::new(&view.query)
+        };
+        self.start(request, Goal::View(view.name.clone()))
             .await
             .map(drop)
     }

@@ -101,7 +101,7 @@ impl Services {
         session.map_or_else(|| self.engine.context(), Session::context)
     }
 
-    /// Returns whether one of these topics is that of a view and has another id now. It waits
+    /// Returns whether one of these topics has another id now, as a replaced view or table has. It waits
     /// while the view's task creates the topic again.
     async fn has_outdated_view(&self, topics: Vec<(String, Option<TopicId>)>) -> bool {
         let context = self.engine.context();
@@ -109,6 +109,10 @@ impl Services {
         let deadline = clock.elapsed() + NEW_TOPIC_WAIT_MAX;
         for (name, id) in topics {
             if context.materialized.running(&name).is_none() {
+                let now = context.log.topic_id(&name);
+                if id.is_some() && now.is_some() && now != id {
+                    return true;
+                }
                 continue;
             }
             while context.log.topic_id(&name).is_none() && clock.elapsed() < deadline {

@@ -394,11 +394,11 @@ pub(crate) async fn serve_query(
         schema: None,
         has_rows: false,
     };
-    let result = served.run().await;
-    // The replacement of a view can delete its topic under a query.
-    if result.is_err() && !served.has_rows && proxy.has_outdated_view().await {
+    let mut result = served.run().await;
+    // The replacement of a view or table can delete its topic under a query.
+    while result.is_err() && !served.has_rows && proxy.has_outdated_view().await {
         proxy.set_caching(true);
-        return served.run().await;
+        result = served.run().await;
     }
     result
 }
@@ -467,7 +467,7 @@ impl ServedQuery<'_> {
             Some(sent) if sent == schema => return Ok(()),
             Some(_) => {
                 let reason =
-                    "a materialized view got other columns while it was read; run the query again";
+                    "a table or view got other columns while it was read; run the query again";
                 return Err(Error::Aborted {
                     reason: reason.to_owned(),
                 });

@@ -461,11 +461,12 @@ impl RecordWriter {
             let (_, texts) = found.ok_or_else(|| {
                 self.null_violation(&format!("the column {name:?} of the primary key is null"))
             })?;
-            members.push(format!(
-                "{}:{}",
-                Value::from(name.as_str()),
-                texts.value(row)
-            ));
+            // A float's negative zero equals zero.
+            let text = match texts.value(row) {
+                zero @ ("-0.0" | "-0") => &zero[1..],
+                other => other,
+            };
+            members.push(format!("{}:{text}", Value::from(name.as_str())));
         }
         if members.is_empty() {
             return Ok(None);
