@@ -58,6 +58,9 @@ fn new_readers_of_a_table_without_its_start_are_warned() {
     assert_eq!(notices(&node, "SELECT * FROM latest(t)"), ["", ""]);
     node.ok(&["topic", "alter", "t", "--config", "cleanup.policy=delete"]);
     node.ok(&["topic", "empty", "t", "--yes"]);
+    shop.refuses("SELECT * FROM latest(t)", "has lost records");
+    shop.refuses(&count("later"), "allow_history_loss");
+    node.ok(&["topic", "alter", "t", "--config", "primary.key="]);
     warns(&node, "SELECT * FROM latest(t)", WARNING);
     shop.sql(&count("later"));
     let join = "CREATE STREAM joined AS SELECT e.k, c.k AS found FROM e LEFT JOIN latest(t) c ON c.k = e.k";

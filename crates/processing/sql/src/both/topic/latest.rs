@@ -197,7 +197,7 @@ pub(crate) fn lost_rows(table: &str) -> String {
     format!(
         "the table {table:?} has lost records through retention or a client's deletion, so rows can be missing; \"{table}{CHANGES_SUFFIX}\" has the remaining records. \
          To copy a captured table again, pause its connector, delete the topic and resume. \
-         To go on with the remaining rows, run `millstream topic alter {table} --config primary.key=`, and read them with latest({table:?})"
+         To go on with the remaining rows, run `millstream topic alter {table} --config primary.key=`, and read latest({table:?}) or copy it into a new table"
     )
 }
 
