@@ -12,7 +12,7 @@ use arrow::array::{ArrayRef, BinaryArray, RecordBatch};
 use arrow::compute::interleave_record_batch;
 use arrow::datatypes::{DataType, Field, Schema};
 use arrow::error::ArrowError;
-use futures::{StreamExt, TryStreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use millstream_access::{Caller, Right};
 use millstream_record::KeySet;
 use millstream_runtime::{Backoff, Clock};
@@ -187,7 +187,11 @@ impl Statements {
                 created,
                 events: Vec::from_iter(deletions),
             };
-            return Box::pin(self.commit_drops(client, drops, changes, checked)).await;
+            // Without its type, the compiler need not prove through all callers that it is `Send`.
+            return self
+                .commit_drops(client, drops, changes, checked)
+                .boxed()
+                .await;
         }
         client.has_begun_commit.store(true, Ordering::Relaxed);
         if deletions.is_empty() {
