@@ -254,6 +254,11 @@ fn any_other_step_writes_events_and_says_so() {
         assert_contains(&answer, &[reason]);
         assert!(!is_table(&node, &format!("s{index}")), "{query}");
     }
+    let into_table = "CREATE STREAM s WITH (topic = 'others') AS SELECT id FROM people WHERE n > 0";
+    assert_contains(
+        &printed(&node, &["sql", "-c", into_table]),
+        &["must not delete"],
+    );
     for (index, (options, reason)) in [
         ("-i people", "--same-schema"),
         ("-i people --same-schema --state", "state"),

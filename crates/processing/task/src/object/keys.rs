@@ -6,7 +6,7 @@
 
 use super::Footprint;
 use crate::TopicView;
-use millstream_types::{PRIMARY_KEY, primary_key_columns};
+use millstream_types::{PRIMARY_KEY, SQL_TABLE, primary_key_columns};
 use std::collections::BTreeSet;
 
 /// Last key column of a view whose rows can be equal. It is no column of the rows.
@@ -88,6 +88,9 @@ impl Keys {
         }
         match found.output {
             _ if found.is_shared => events("it is not the only writer of its output"),
+            Some(output) if output.configs.contains_key(SQL_TABLE) => {
+                events("`CREATE TABLE` has made its output, whose other rows it must not delete")
+            }
             Some(output) if output.is_table() && key_of(output) != key => {
                 events("its output has another key")
             }

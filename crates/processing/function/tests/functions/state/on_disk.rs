@@ -167,12 +167,14 @@ async fn a_table_that_returns_has_none_of_its_old_rows() {
     function.deploy(json!({"tables": ["other"]})).await;
     until("its rows are deleted", || function.entries(b"t") == 0).await;
     function.pause().await;
-    function.send_all("users", 20, "").await;
-    for time in [5, 15, 25] {
-        function.send_all("in", time, r#"{"user":"KEY"}"#).await;
+    // Only a row that was left on the disk could be found now.
+    let topics: &dyn millstream_task::Topics = &*function.node.topics;
+    for partition in topics.topic("users").unwrap().topic_partitions() {
+        let end = topics.log_end(partition).await.unwrap();
+        topics.delete_records(partition, end).await.unwrap();
     }
+    function.send_all("in", 15, r#"{"user":"KEY"}"#).await;
     function.deploy(json!({"tables": ["users"]})).await;
     function.node.host.resume(&key("f")).await.unwrap();
-    let found = [Value::Null, json!(1), Value::Null];
-    function.expect_all("found", &found).await;
+    function.expect_all("found", &[Value::Null]).await;
 }
