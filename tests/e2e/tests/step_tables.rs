@@ -282,6 +282,46 @@ fn any_other_step_writes_events_and_says_so() {
 }
 
 #[test]
+fn events_have_no_key_that_their_query_hides() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql(&format!(
+        "{PEOPLE}; CREATE TABLE others (id bigint PRIMARY KEY); INSERT INTO people VALUES (1, 'a', 1), (2, 'a', 2)"
+    ));
+    let join = "FROM people p LEFT JOIN others o ON o.id = p.n";
+    // Each query has the number of its records, and of those with a key.
+    let cases = [
+        ("md5(id::text) AS id FROM people".to_owned(), "2,0"),
+        ("id AS person FROM people".to_owned(), "2,0"),
+        (format!("p.id, p.n {join}"), "2,0"),
+        (format!("p._key, p.n {join}"), "3,3"),
+        ("_key, n FROM people".to_owned(), "3,3"),
+        ("n FROM people PARTITION BY n".to_owned(), "2,2"),
+        ("n, _op AS op FROM \"people$changes\"".to_owned(), "3,0"),
+        ("id, _op AS op FROM \"people$changes\"".to_owned(), "3,3"),
+    ];
+    for (index, (query, _)) in cases.iter().enumerate() {
+        shop.sql(&format!("CREATE STREAM s{index} AS SELECT {query}"));
+    }
+    ok(&node, "wait");
+    shop.sql("DELETE FROM people WHERE id = 1");
+    ok(&node, "wait");
+    for (index, (query, expected)) in cases.iter().enumerate() {
+        let counts = format!("SELECT count(*) AS records, count(_key) AS keyed FROM s{index}");
+        assert_eq!(shop.rows(&counts), [*expected], "{query}");
+    }
+    for query in [
+        "id, tenant AS _key FROM people".to_owned(),
+        format!("p.n, o._key {join}"),
+    ] {
+        shop.refuses(
+            &format!("CREATE STREAM s AS SELECT {query}"),
+            "PARTITION BY",
+        );
+    }
+}
+
+#[test]
 fn nothing_else_may_spoil_the_table_of_a_step() {
     let node = Node::start(&[]);
     let shop = Shop(&node);

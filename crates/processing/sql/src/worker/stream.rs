@@ -2,6 +2,7 @@
 
 pub(crate) mod compile;
 mod input;
+pub(crate) mod input_key;
 pub(crate) mod operator;
 pub(crate) mod record_time;
 pub(crate) mod rekey;

@@ -39,9 +39,12 @@ impl Host {
         let cause = match written {
             Written::Table => return None,
             Written::Events(reason) => {
-                format!(
-                    "because {reason}; read \"{table}$changes\" if that is intended. Unless it sets other keys, its records show the table's keys, even if it masks their columns"
-                )
+                let keys = if key.kind == DeploymentKind::Stream {
+                    "Events without a record key leave out the deletes"
+                } else {
+                    "Unless it sets other keys, its records show the table's keys, even if it masks their columns"
+                };
+                format!("because {reason}; read \"{table}$changes\" if that is intended. {keys}")
             }
             Written::EventsAsBefore => way_to_table(key, table),
         };

@@ -5,6 +5,7 @@ use super::spec::StreamSpec;
 use crate::both::calls::continuous;
 use crate::both::calls::statement::Call;
 use crate::worker::stream::compile::Program;
+use crate::worker::stream::input_key;
 use crate::worker::stream::operator::StreamOperator;
 use crate::worker::stream::same_key::SameKey;
 use crate::worker::topic::source_columns::SourceColumns;
@@ -157,6 +158,7 @@ impl Kind for StreamKind {
         };
         let schemas = self.0.schemas();
         program.same_key = SameKey::of(&program, schemas.clone());
+        program.drops_keys = input_key::is_hidden(&spec, &program, schemas.as_ref());
         let program = Arc::new(program);
         check_output(&spec, &program, schemas.as_ref())?;
         let compute = self.0.runtime().compute.clone();

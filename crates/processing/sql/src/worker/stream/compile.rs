@@ -1,7 +1,7 @@
 //! Compiles the query of a stream to a chain of filters and projections over the rows of one topic.
 
 use super::same_key::{SameKey, unchanged_columns};
-use super::{input, record_time, wildcard};
+use super::{input, input_key, record_time, wildcard};
 use crate::Error;
 use crate::both::query::Context;
 use crate::both::session::Purpose;
@@ -51,6 +51,8 @@ pub(crate) struct Program {
     /// Output columns that become the record key.
     pub(crate) partition_by: Vec<String>,
     pub(crate) same_key: Option<SameKey>,
+    /// Set if the records get no key.
+    pub(crate) drops_keys: bool,
     pub(crate) encoder: Encoder,
 }
 
@@ -154,6 +156,9 @@ pub(crate) async fn spec(
             "the {noun} {name:?} would write into {output:?}, the topic it reads, and never end; choose another topic"
         );
         return Err(Error::Invalid { reason });
+    }
+    if context.semantics.meaning >= Meaning::TABLES {
+        input_key::check_alias(&spec, &plan, context.schemas.as_ref())?;
     }
     if context.bindings.sampled_types.lock().are_in(plan.schema()) {
         spec.schema = keyword::sampled(&spec.schema);
@@ -348,6 +353,7 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
         schema,
         partition_by: Vec::new(),
         same_key: None,
+        drops_keys: false,
         encoder: Encoder::for_results(),
     })
 }

@@ -1,6 +1,6 @@
 //! Operator of a stream: converts input records to rows, applies the compiled steps and writes
 //! output records with the key, timestamp and headers of the input. A tombstone that passes the
-//! filter stays a tombstone.
+//! filter stays a tombstone, unless it would have no key.
 
 use super::compile::{Program, Step};
 use super::{record_time, rekey};
@@ -90,6 +90,7 @@ impl Program {
             .map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
         let keys =
             rekey::keys(&self.partition_by, &batch).map_err(|error| guest_error(error.into()))?;
+        let keys = keys.or_else(|| self.drops_keys.then(|| rekey::no_keys(&batch)));
         let deleted_keys = match &self.same_key {
             Some(same_key) => same_key.keys(self, input).map_err(guest_error)?,
             None => None,

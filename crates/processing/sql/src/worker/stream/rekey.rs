@@ -52,6 +52,13 @@ pub(crate) fn keys(
     Ok(Some(keys))
 }
 
+/// Returns the keys of rows that get none.
+pub(crate) fn no_keys(rows: &RecordBatch) -> BinaryColumn {
+    let mut keys = BinaryColumn::new();
+    (0..rows.num_rows()).for_each(|_| keys.push(None));
+    keys
+}
+
 /// The parts of the records that a query has computed.
 pub(crate) struct Encoded {
     pub(crate) keys: Option<BinaryColumn>,

@@ -91,7 +91,7 @@ pub(super) fn unchanged_columns(program: &Program) -> BTreeSet<String> {
 }
 
 /// Returns the name of the input column that a column of the result copies.
-fn source(program: &Program, name: &str) -> Option<String> {
+pub(super) fn source(program: &Program, name: &str) -> Option<String> {
     let mut index = program.schema.index_of(name).ok()?;
     for step in program.steps.iter().rev() {
         match step {

@@ -4,7 +4,7 @@ use super::input_rows::{DecodedRows, InputRows, RowDecoder};
 use crate::both::limits::outgrown;
 use crate::both::view::encoding::{RowEncoder, key_rows};
 use crate::both::view::late;
-use crate::worker::stream::{record_time, rekey};
+use crate::worker::stream::{input_key, record_time, rekey};
 use crate::worker::topic::source_columns::{SourceColumns, read_columns};
 use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
@@ -40,6 +40,8 @@ pub(crate) struct DataflowOperator {
     /// Rows of the next call, if they were decoded ahead.
     decoded: Option<Box<DecodedRows>>,
     source_columns: Vec<SourceColumns>,
+    /// For each source, whether the results of its records get no key.
+    drops_keys: Vec<bool>,
     schemas: Arc<dyn SchemaLookup>,
     /// Error after a successful push. The state contains records without their output, so it must
     /// not be committed.
@@ -73,8 +75,13 @@ impl DataflowOperator {
             SourceColumns::new(&source.topic, read)
         };
         let source_columns = program.sources.iter().map(watch).collect();
+        let drops = |source: &Source| {
+            input_key::is_dropped(&spec, &source.topic, &program.schema, schemas.as_ref())
+        };
+        let drops_keys = program.sources.iter().map(drops).collect();
         Ok(Self {
             source_columns,
+            drops_keys,
             memory_bytes_max: program.state_bytes_max(),
             copy_error: None,
             decoded: None,
@@ -92,13 +99,15 @@ impl DataflowOperator {
     /// Converts the rows of a stream. `inputs` has the index of each row's record.
     fn stream_output(
         &self,
+        source: usize,
         input: &Columns,
         rows: &RecordBatch,
         inputs: &[u32],
     ) -> Result<Output, Error> {
         let (rows, times) = record_time::split(rows);
+        let keys = rekey::keys(&self.spec.partition_by, &rows)?;
         let encoded = rekey::Encoded {
-            keys: rekey::keys(&self.spec.partition_by, &rows)?,
+            keys: keys.or_else(|| self.drops_keys[source].then(|| rekey::no_keys(&rows))),
             deleted_keys: None,
             values: RowEncoder::of(&self.spec, &self.spec.subject()).encode(&rows)?,
             times,
@@ -186,7 +195,7 @@ impl StatefulOperator for DataflowOperator {
         self.dataflow.count_misfits(source, &misfits);
         let appended = pushed
             .appended
-            .map(|(rows, inputs)| self.stream_output(records, &rows, &inputs));
+            .map(|(rows, inputs)| self.stream_output(source, records, &rows, &inputs));
         let layout = &self.program.sources[source].layout;
         let late = (!pushed.late.is_empty()).then(|| {
             late::output(
