@@ -160,8 +160,8 @@ def a_second_copy_repeats_no_work(topic, source):
     tasks = ["stream", "function", "rule", "sink"]
     before = {kind: seen(kind, topic) for kind in tasks} | {"queue": 0, "view": ROWS, "query": ROWS}
 
-    def each(verb):
-        for kind in tasks:
+    def each(verb, kinds=tasks):
+        for kind in kinds:
             run(f"{COMMANDS[kind]} {verb} {name_of(kind, topic)}")
 
     each("pause")
@@ -174,7 +174,15 @@ def a_second_copy_repeats_no_work(topic, source):
     run(f"connector resume {source}")
     until_copied(topic)
     if is_refused:
-        each("reset --to latest --yes")
+        skipping = tasks
+        if topic.endswith(".keyed"):
+            # The stream writes a table, which must not keep rows of the first copy.
+            name = name_of("stream", topic)
+            assert "reprocess" in refusal(f"stream reset {name} --to latest --yes --http {HTTP}")
+            run(f"reprocess stream/{name} --yes --accept-loss topic/{name}")
+            before["stream"] = ROWS
+            skipping = [kind for kind in tasks if kind != "stream"]
+        each("reset --to latest --yes", skipping)
         run(f"queue purge {name_of('queue', topic)} --yes")
     each("resume")
     run(f"stream reset {name_of('view', topic)} --to earliest --yes")

@@ -364,6 +364,7 @@ fn nothing_else_may_spoil_the_table_of_a_step() {
         deploy(&node, name, &script, &options);
         let failure = node.fails(&["wait", &format!("function/{name}")]);
         assert_contains(&failure, &[words]);
+        ok(&node, &format!("function pause {name}"));
         assert_eq!(shop.rows(&format!("SELECT id FROM {name}")), [""; 0]);
     }
 }
@@ -402,6 +403,80 @@ fn a_step_stops_where_its_table_would_be_wrong() {
         &node.fails(&["wait", "function/copy"]),
         &["lost its first records"],
     );
+}
+
+#[test]
+fn a_reset_that_would_leave_wrong_rows_is_refused() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    let create = "CREATE TABLE items (id bigint PRIMARY KEY) WITH (partitions = 1)";
+    shop.sql(&format!(
+        "{create}; INSERT INTO items VALUES (1), (2); CREATE STREAM own AS SELECT id FROM items"
+    ));
+    let refused = |place: &str, words: &str| {
+        let line = format!("stream reset own --yes {place}");
+        let error = node.fails(&Vec::from_iter(line.split(' ')));
+        assert_contains(&error, &[words, "`millstream reprocess stream/own`"]);
+    };
+    ok(&node, "wait");
+    ok(&node, "stream pause own");
+    shop.sql("DELETE FROM items WHERE id = 1");
+    for place in [
+        "--to latest",
+        "--to 2100-01-01T00:00:00Z",
+        "--partition items:0 --to latest",
+        "--partition items:0 --to skip",
+    ] {
+        refused(place, "would skip");
+    }
+    ok(&node, "stream reset own --yes --to earliest");
+    ok(&node, "stream resume own");
+    ok(&node, "wait");
+    assert_eq!(shop.rows("SELECT id FROM own"), ["2"]);
+
+    ok(&node, "stream pause own");
+    ok(&node, "topic delete items --force");
+    shop.sql(&format!("{create}; INSERT INTO items VALUES (3)"));
+    refused("--to earliest", "created again");
+    assert_contains(
+        &node.fails(&["stream", "resume", "own"]),
+        &["created again"],
+    );
+    ok(&node, "reprocess stream/own --yes --accept-loss topic/own");
+    ok(&node, "stream resume own");
+    shop.expect("SELECT id FROM own", &["3"]);
+}
+
+#[test]
+fn queries_tell_when_the_table_of_a_step_is_out_of_date() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql(&format!(
+        "{PEOPLE}; INSERT INTO people VALUES (1, 'a', 1);
+         CREATE STREAM divided AS SELECT id, 60 / n AS n FROM people;
+         CREATE STREAM chained AS SELECT id, n FROM divided;
+         CREATE MATERIALIZED VIEW total AS SELECT sum(n) AS n FROM chained"
+    ));
+    ok(&node, "wait");
+    shop.sql("UPDATE people SET n = 0");
+    node.fails(&["wait", "stream/divided"]);
+    let queries = [
+        "SELECT n FROM divided",
+        "SELECT n FROM divided WHERE id = 1",
+        "SELECT n FROM chained",
+        "SELECT n FROM total",
+    ];
+    for query in queries {
+        shop.refuses(query, "`millstream stream pause divided`");
+    }
+    ok(&node, "stream pause divided");
+    for query in queries {
+        let answer = printed(&node, &["sql", "-c", query]);
+        assert_contains(&answer, &["60", "is out of date", "is paused"]);
+    }
+    shop.sql("CREATE STREAM late WITH (start = 'latest') AS SELECT id FROM people");
+    let answer = printed(&node, &["sql", "-c", "SELECT id FROM late"]);
+    assert_contains(&answer, &["can lack rows"]);
 }
 
 #[test]

@@ -233,6 +233,7 @@ impl Shop {
         self.change("UPDATE items SET body = 'new' WHERE id = 1");
         self.until_stopped("total", "dropped or renamed");
         self.until_stopped("prices", "dropped or renamed");
+        self.node.ok(&["stream", "pause", "prices"]);
         self.until("SELECT count(*) FROM prices WHERE price IS NULL", "0");
         let query = format!("SELECT sum(price) FROM latest({:?})", self.topic);
         let refusal = self.node.fails(&["sql", "-c", &query]);

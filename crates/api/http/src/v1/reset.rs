@@ -34,6 +34,9 @@ pub(super) async fn run(
     let own = object.and_then(|one| Some(format!("{}:0", one.footprint.own_input()?)));
     let partition = reset.partition.as_deref().or(own.as_deref());
     let partition = partition.map(parse_partition).transpose()?;
+    if to.is_some() || partition.is_some() {
+        node.host.check_table_reset(key, partition, to).await?;
+    }
     let harms = match to {
         Some(to) if node.host.goes_back(key, partition, to).await? => {
             caller.harm_of_repeat(&node.host, key).await

@@ -73,6 +73,11 @@ impl Services {
                 let health = self.context().view_health(&topic, on_partial).await?;
                 channel.send(Message::new(&health)).await
             }
+            "step health" => {
+                let table: String = request.head()?;
+                let warnings = self.context().step_health(&table).await?;
+                channel.send(Message::new(&warnings)).await
+            }
             "outdated views" => {
                 let is_outdated = self.has_outdated_view(request.head()?).await;
                 channel.send(Message::new(&is_outdated)).await

@@ -117,6 +117,11 @@ impl Proxy {
         self.link.call("view health", request).await?.head()
     }
 
+    pub(crate) async fn step_health(&self, table: &str) -> Result<Vec<String>, Error> {
+        let request = Message::new(&table);
+        self.link.call("step health", request).await?.head()
+    }
+
     pub(crate) async fn index_rows(&self, request: &Request) -> Result<Option<Pages>, Error> {
         let channel = self.link.open("index rows", Message::new(request));
         let pages = stream::try_unfold(Some(channel), |channel| async move {

@@ -154,6 +154,7 @@ impl Host {
             return Err(Error::new(ErrorKind::Conflict, reason));
         }
         self.inner.require_author(&self.existing(key)?)?;
+        Box::pin(self.check_same_input(key)).await?;
         let failed = self
             .cluster_status_of(key)
             .await

@@ -2,12 +2,15 @@
 //! step, and the words for a step that writes events.
 
 use super::Host;
+use crate::input::start;
 use crate::object::{Footprint, Keys, Written};
 use crate::output::output_keys;
 use crate::output::table::Step;
-use crate::{DeploymentKey, DeploymentKind, Error};
-use millstream_types::ErrorKind;
+use crate::{DeploymentKey, DeploymentKind, Error, ResetTo};
+use millstream_types::{ErrorKind, Offset, SQL_TABLE};
 use std::collections::BTreeSet;
+
+const SKIPS: &str = "has changes that it would skip (to pass records that fail, set the error policy on_error to skip or dead-letter)";
 
 impl Host {
     /// Makes the empty output of a new generation a table, if that keeps a key. Its tasks would do so
@@ -28,6 +31,106 @@ impl Host {
     pub fn keeps_key(&self, key: &DeploymentKey) -> bool {
         let own = self.stored_footprint(key);
         own.is_some_and(|own| self.writes_table(key, &own))
+    }
+
+    /// Returns the step whose table is the topic `name`, even if its input has been deleted.
+    #[must_use]
+    pub fn step_of_table(&self, name: &str) -> Option<(DeploymentKey, Footprint)> {
+        let topics = &self.context().topics;
+        let table = topics.topic(name)?;
+        if !table.is_table() || table.configs.contains_key(SQL_TABLE) {
+            return None;
+        }
+        let pipeline = self.inner.footprints.pipeline();
+        let (key, own) = pipeline
+            .deployments()
+            .find(|(_, own)| matches!(own.keys, Keys::Passed(_)) && own.writes_to(name))?;
+        let lacks_input = own.changing_inputs().any(|it| topics.topic(it).is_none());
+        (lacks_input || self.writes_table(key, own)).then(|| (key.clone(), own.clone()))
+    }
+
+    /// Refuses a reset after which the table of a step would be wrong. `only` limits the reset to one
+    /// partition of a topic, and without `to` it passes one record.
+    ///
+    /// # Errors
+    /// `Invalid` for such a reset or an offset out of range, and errors of the log.
+    pub async fn check_table_reset(
+        &self,
+        key: &DeploymentKey,
+        only: Option<(&str, i32)>,
+        to: Option<ResetTo>,
+    ) -> Result<(), Error> {
+        let Some(own) = self.stored_footprint(key) else {
+            return Ok(());
+        };
+        let decided = self.step(key, &own).decide(false);
+        let (Some((input, Written::Table)), Some(table)) = (decided, own.outputs.first()) else {
+            return Ok(());
+        };
+        let refuse = |reason: &str| wrong_rows(key, table, &input.name, reason);
+        let Some(to) = to.filter(|to| *to != ResetTo::Latest) else {
+            return Err(refuse(SKIPS));
+        };
+        let starts = self.kind(key.kind)?.starts(&self.existing(key)?);
+        let context = self.inner.context.with_starts(starts.unwrap_or_default());
+        let topics = context.topics.as_ref();
+        if to == ResetTo::Earliest && !self.has_records(table).await? {
+            return Ok(());
+        }
+        self.check_same_input(key).await?;
+        let partitions = Vec::from_iter(input.topic_partitions());
+        let positions = topics.committed(&key.group(), &partitions).await?;
+        for (partition, position) in partitions.into_iter().zip(positions) {
+            if only.is_some_and(|only| only != (input.name.as_str(), partition.partition.0)) {
+                continue;
+            }
+            let position = position.unwrap_or(Offset::ZERO);
+            if start::resolve(&context, (&input.name, partition), to).await? > position {
+                return Err(refuse(SKIPS));
+            }
+            let compaction = topics.compaction(partition).await?;
+            if compaction.is_some_and(|it| it.cleaned_to > position) {
+                return Err(refuse(
+                    "has unread deletes that compaction can have removed",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses to let a step go on with a table whose rows come from an earlier input.
+    pub(super) async fn check_same_input(&self, key: &DeploymentKey) -> Result<(), Error> {
+        let Some(own) = self.stored_footprint(key) else {
+            return Ok(());
+        };
+        let decided = self.step(key, &own).decide(false);
+        let (Some((input, Written::Table)), Some(table)) = (decided, own.outputs.first()) else {
+            return Ok(());
+        };
+        if self.existing(key)?.replay.is_some() || !self.has_records(table).await? {
+            return Ok(());
+        }
+        let partitions = Vec::from_iter(input.topic_partitions());
+        let topics = &self.context().topics;
+        let positions = topics.committed(&key.group(), &partitions).await?;
+        if positions.iter().all(Option::is_none) {
+            let reason = "was created again, and can lack rows that it had";
+            return Err(wrong_rows(key, table, &input.name, reason));
+        }
+        Ok(())
+    }
+
+    async fn has_records(&self, name: &str) -> Result<bool, Error> {
+        let topics = &self.context().topics;
+        let Some(topic) = topics.topic(name) else {
+            return Ok(false);
+        };
+        for partition in topic.topic_partitions() {
+            if topics.log_end(partition).await? > topics.bounds(partition).await?.beginning {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Says why a step over a table writes events, if it does.
@@ -136,6 +239,15 @@ impl Host {
             own,
         }
     }
+}
+
+fn wrong_rows(key: &DeploymentKey, table: &str, input: &str, reason: &str) -> Error {
+    let (kind, name) = (key.kind.as_str(), &key.name);
+    let message = format!(
+        "this would leave wrong rows in the table {table:?}, because the input {input:?} {reason}. \
+         `millstream reprocess {kind}/{name}` computes the table again, and `millstream {kind} resume {name}` then starts a stopped {kind}; or delete the {kind} and its table, and create it again"
+    );
+    Error::new(ErrorKind::Invalid, message)
 }
 
 fn writes_events(key: &DeploymentKey, table: &str) -> String {

@@ -103,6 +103,7 @@ impl LatestTable {
     pub(crate) async fn check(context: &Context, topic: &TopicView) -> Result<(), Error> {
         context.check_if_view(topic).await?;
         context.check_source(topic).await?;
+        context.check_if_step(topic).await?;
         for partition in topic.topic_partitions() {
             if !context.log.bounds(partition).await?.is_truncated() {
                 continue;

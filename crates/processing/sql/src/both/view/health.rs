@@ -1,8 +1,10 @@
 //! Tells the reader of a view when its rows are incomplete, or do not follow its inputs and its
-//! statement: by an error, or by a warning beside the rows.
+//! statement: by an error, or by a warning beside the rows. The same goes for the table of a *step*,
+//! which is a stream or a function that keeps the key of its input.
 
 use super::stored::{MaterializedViews, StoredView};
 use crate::both::query::Context;
+use crate::both::topic::primary_key::is_sql_table;
 use crate::{Error, StreamSpec};
 use millstream_task::{Bounds, Deployment, DeploymentState, Host, State, TopicView};
 use millstream_types::{ErrorKind, TimestampMs, TopicPartition};
@@ -56,6 +58,8 @@ enum Failure {
     Rows(u64),
     /// The source of an input reports this error.
     Source(String),
+    /// The table of a step does not follow its input, as this text says.
+    Step(String),
     /// Neither the owner nor the last checkpoint is available.
     Unknown(millstream_task::Error),
 }
@@ -73,6 +77,8 @@ enum Staleness {
     OldCopy(String),
     /// The lasting warnings of its task.
     Warned(String),
+    /// The whole warning about the table of a step.
+    Step(String),
 }
 
 impl Context {
@@ -149,6 +155,41 @@ impl Context {
         error.map_or(Ok(()), |reason| Err(Error::Invalid { reason }))
     }
 
+    /// Checks a table that a step may write, and the steps and views before it.
+    pub(crate) async fn check_if_step(&self, topic: &TopicView) -> Result<(), Error> {
+        if topic.is_table() && !is_sql_table(topic) && self.materialized.spec(&topic.name).is_none()
+        {
+            let warnings = match self.materialized.node.get() {
+                Some(node) => node.step_health(&topic.name).await?,
+                None => self.step_health(&topic.name).await?,
+            };
+            self.counters.warn(warnings);
+        }
+        Ok(())
+    }
+
+    /// Returns the warnings for a reader of the table `name`, which is no view.
+    pub(crate) async fn step_health(&self, name: &str) -> Result<Vec<String>, Error> {
+        let found = self.findings(name).await;
+        let mut warnings = found.warnings;
+        warnings.extend(
+            found
+                .stale
+                .iter()
+                .map(|(view, why)| why.warning(view, view)),
+        );
+        match found.failure {
+            Some((view, Failure::Partial | Failure::OldNames | Failure::Unknown(_))) => {
+                warnings.push(format!(
+                    "the table {name:?} {OUT_OF_DATE}, because its input {view:?} is starting or still being computed"
+                ));
+            }
+            Some((view, failure)) => return Err(failure.error(&view, &view)),
+            None => {}
+        }
+        Ok(warnings)
+    }
+
     /// Checks that retention has deleted no rows. The view's task does so too, but not while it is
     /// paused.
     async fn complete_bounds(
@@ -178,9 +219,10 @@ impl Context {
         let mut seen = BTreeSet::new();
         let mut open = vec![name.to_owned()];
         while let Some(name) = open.pop() {
-            if seen.insert(name.clone())
-                && let Some(view) = self.materialized.stored(&name)
-            {
+            if !seen.insert(name.clone()) {
+                continue;
+            }
+            if let Some(view) = self.materialized.stored(&name) {
                 let StoredView {
                     deployment: stored,
                     spec,
@@ -206,9 +248,65 @@ impl Context {
                         }
                     }
                 }
+            } else {
+                open.extend(self.examine_step(host, &name, &mut found).await);
             }
         }
         found
+    }
+
+    /// Adds the problems of the step that writes `table`, if any. Returns the inputs that it follows.
+    async fn examine_step(&self, host: &Host, table: &str, found: &mut Findings) -> Vec<String> {
+        let Some((key, own)) = host.step_of_table(table) else {
+            return Vec::new();
+        };
+        let Some(stored) = host.deployment(&key) else {
+            return Vec::new();
+        };
+        let (kind, name) = (key.kind.as_str(), &key.name);
+        let about = |why: &str| format!("the table {table:?} {OUT_OF_DATE}, because {why}");
+        let stale = |why: String| (table.to_owned(), Staleness::Step(about(&why)));
+        let failure = |why: String| {
+            let way = format!("To read the last rows, run `millstream {kind} pause {name}`");
+            let text = format!("{}. {way}", about(&why));
+            (table.to_owned(), Failure::Step(text))
+        };
+        if !own.behavior.reads_stored {
+            found.warnings.push(format!(
+                "the table {table:?} can lack rows, because {kind} {name:?} starts at the latest records of its input"
+            ));
+        }
+        if stored.state == DeploymentState::Paused {
+            found.stale.push(stale(format!(
+                "{kind} {name:?} is paused; run `millstream {kind} resume {name}`"
+            )));
+            return Vec::new();
+        }
+        let status = host.cluster_status_of(&key).await;
+        let run = (stored.generation, stored.restarts);
+        let current = status.filter(|it| (it.generation, it.restarts) == run);
+        let shown = format!("`millstream {kind} describe {name}` has the error");
+        match current.map(|it| it.state) {
+            Some(State::Failed) => {
+                let failed = failure(format!("{kind} {name:?} has failed; {shown}"));
+                found.failure.get_or_insert(failed);
+            }
+            Some(State::Retrying) => {
+                let why = format!("{kind} {name:?} is retrying; {shown}");
+                found.stale.push(stale(why));
+            }
+            _ if stored.replay.is_some() => {
+                let why = format!("{kind} {name:?} is a part of a run of `millstream reprocess`");
+                found.stale.push(stale(why));
+            }
+            _ => {}
+        }
+        for input in &own.inputs {
+            if let Ok(Some(error)) = self.log.source_error(input, &self.materialized).await {
+                found.failure = Some(failure(error));
+            }
+        }
+        Vec::from_iter(own.changing_inputs().cloned())
     }
 
     async fn examine(
@@ -308,6 +406,12 @@ impl Failure {
                      run `millstream stream resume {view}`"
                 ),
             },
+            Self::Step(reason) if name == view => Error::Invalid { reason },
+            Self::Step(text) => Error::Invalid {
+                reason: format!(
+                    "the materialized view {name:?} has no result at the moment: {text}"
+                ),
+            },
             Self::Source(error) => Error::Invalid {
                 reason: format!(
                     "the materialized view {name:?} has no result at the moment, because {error}. To read its last rows, run `millstream stream pause {view}`"
@@ -339,6 +443,7 @@ impl Staleness {
         let cause = cause(name, view);
         let why = match self {
             Self::Warned(text) => return format!("in the materialized view {view:?}, {text}"),
+            Self::Step(text) => return text.clone(),
             Self::Paused => format!(
                 "is paused: its rows do not change, and may be incomplete or those of an earlier statement; run `millstream stream resume {view}`"
             ),
