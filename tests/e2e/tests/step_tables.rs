@@ -459,7 +459,7 @@ fn queries_tell_when_the_table_of_a_step_is_out_of_date() {
     ));
     ok(&node, "wait");
     shop.sql("UPDATE people SET n = 0");
-    node.fails(&["wait", "stream/divided"]);
+    assert!(node.fails(&["wait", "stream/divided"]).contains("divided"));
     let queries = [
         "SELECT n FROM divided",
         "SELECT n FROM divided WHERE id = 1",
