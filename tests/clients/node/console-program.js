@@ -66,6 +66,8 @@ const JOBS = {
     await input('account').fill('globex')
     await click('Save')
     await see('Changed: settings.config.account.')
+    await assert.rejects(received(), /connector snapshot crm/)
+    await post('/v1/connectors/crm/snapshot', { tables: [] })
     assert.deepEqual(await received(), { ...config, ...secrets, account: 'globex' })
   },
   async 'see the program in the flow'() {
