@@ -248,9 +248,15 @@ impl<'a> Aggregator<'a> {
         let mut clauses = self.clauses.clone();
         clauses.is_distinct = false;
         let marks = NOT_FINITE.call(vec![value.canonical()?.expr], &DataType::Boolean);
-        let marks = vec![Value::of(marks, Type::Boolean)];
-        let count =
-            Self::new(self.binder, self.input, clauses).apply("count", marks, Type::BigInt)?;
+        let marks = Value::of(marks, Type::Boolean);
+        let counter = Self::new(self.binder, self.input, clauses);
+        // DataFusion plans DISTINCT in a variance beside a `sum`, but not beside a `count`.
+        let count = if self.clauses.is_distinct {
+            let ones = marks.arrow_cast(Type::BigInt, &DataType::Int64);
+            counter.apply("sum", vec![ones], Type::BigInt)?
+        } else {
+            counter.apply("count", vec![marks], Type::BigInt)?
+        };
         Ok(result.map(|result| FINITE.call(vec![result, count.expr], &DataType::Float64)))
     }
 

@@ -75,6 +75,7 @@ struct Table {
     harness: Harness,
     caller: Caller,
     folder: TempDir,
+    meaning: Option<millstream_sql::Meaning>,
 }
 
 impl Table {
@@ -94,6 +95,7 @@ impl Table {
             harness,
             caller: Caller::default(),
             folder,
+            meaning: None,
         }
     }
 
@@ -125,6 +127,7 @@ impl Table {
     async fn start(&self, sql: &str) -> QueryStream {
         let caller = Arc::new(self.caller.clone());
         let mut request = Request::new(sql);
+        request.meaning = self.meaning;
         for (partition, records) in &caller.0 {
             request.tails.push(Tail {
                 partition: *partition,
@@ -308,6 +311,8 @@ async fn answers_equal_those_of_a_scan() {
         }
         for step in 0..12 {
             table.disturb(step).await;
+            // Only the SQL of 0.4 reads a table that has lost its first records.
+            table.meaning = (step == 9).then_some(millstream_sql::Meaning::FIRST);
             table.write_randomly(random).await;
             for sql in random_queries(random) {
                 table.caller.0.clear();
