@@ -310,12 +310,20 @@ fn compare(binder: &Binder<'_>, call: Call<'_>) -> Result<Value> {
         (Type::BigInt | Type::Numeric, _) => (&forms::NUMBER_KEY, Type::Text),
         _ => (&forms::FLOAT, Type::Double),
     };
+    // Any JSON value compares with NULL.
+    let compared = |json: &Value| -> Result<Value> {
+        if other.constant().is_some_and(|it| !it.is_null()) {
+            return Ok(json.clone());
+        }
+        let guarded = when(other.expr.clone().is_not_null(), json.expr.clone()).end()?;
+        Ok(json.clone().map(|_| guarded))
+    };
     let side = |value: &Value| {
         if value.kind.is_json() {
             let json = match common {
                 _ if binder.meaning < Meaning::TABLES => value.clone(),
-                Type::Boolean => apply(&forms::ONLY_BOOLEAN, value.clone(), &Type::Text)?,
-                _ => apply(&forms::ONLY_NUMBER, value.clone(), &Type::Text)?,
+                Type::Boolean => apply(&forms::ONLY_BOOLEAN, compared(value)?, &Type::Text)?,
+                _ => apply(&forms::ONLY_NUMBER, compared(value)?, &Type::Text)?,
             };
             return apply(read, json, &common);
         }
