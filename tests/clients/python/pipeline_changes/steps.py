@@ -67,7 +67,7 @@ class Statement(Step):
         relation = f'"{self.input.topic}"'
         if self.reads == "table" and not self.input.is_view:
             relation = f"latest({relation})"
-        elif self.kind == "view" and not self.input.is_view:
+        elif not self.input.is_view and (self.kind == "view" or self.input.topic == ORDERS):
             relation = f'"{self.input.topic}$changes"'
         select = self.select(relation, f'latest("{CUSTOMERS}")')
         return f"CREATE {self.head()} AS\n  {select};\n"
@@ -159,7 +159,10 @@ class Function(Step):
     def declaration(self):
         return {"source": "guest.wasm", "inputs": [self.input.topic], "outputs": [self.target], "from": self.start,
                 "values": "decoded", "same_schema": True, "commit_interval_ms": self.commit_ms,
-                "settings": {"mode": "mask" if self.masks else "keep", "field": "note"}}
+                "settings": {"mode": "mask" if self.masks else "keep", "field": "note"}} | self.reading()
+
+    def reading(self):
+        return {"changes": True} if self.reads == "events" and self.input.topic == ORDERS else {}
 
     def query(self):
         return """SELECT document || '{"note": "***"}' FROM input""" if self.masks else super().query()

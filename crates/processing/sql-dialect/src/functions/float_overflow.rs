@@ -44,7 +44,9 @@ fn finite(args: &Arguments<'_>) -> Result<ArrayRef> {
         results.as_primitive::<Float64Type>(),
         counts.as_primitive::<Int64Type>(),
     );
-    if rows.any(|(result, count)| count.unwrap_or(0) == 0 && result.is_some_and(|it| !it.is_finite())) {
+    if rows
+        .any(|(result, count)| count.unwrap_or(0) == 0 && result.is_some_and(|it| !it.is_finite()))
+    {
         let reason = "a sum is out of range for double precision; scale its values down";
         return Err(SqlState::OutOfRange.error(reason).into());
     }
