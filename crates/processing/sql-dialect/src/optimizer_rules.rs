@@ -5,7 +5,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, Projection};
 use datafusion::optimizer::extract_leaf_expressions::PushDownLeafProjections;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::single_distinct_to_groupby::SingleDistinctToGroupBy;
@@ -104,10 +104,14 @@ fn split_distinct(
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<LogicalPlan>> {
-    if !matches!(plan, LogicalPlan::Aggregate(_)) {
+    let LogicalPlan::Aggregate(aggregate) = &plan else {
         return Ok(Transformed::no(plan));
-    }
-    let split = SingleDistinctToGroupBy::new().rewrite(plan.clone(), config)?;
+    };
+    let split = if aggregate.aggr_expr.iter().any(is_distinct_variance) {
+        split_under_aliases(aggregate, config)?
+    } else {
+        SingleDistinctToGroupBy::new().rewrite(plan.clone(), config)?
+    };
     let keeps_types = split
         .data
         .schema()
@@ -117,6 +121,30 @@ fn split_distinct(
     } else {
         Transformed::no(plan)
     })
+}
+
+/// Returns whether DataFusion can compute a call only in two steps.
+fn is_distinct_variance(call: &Expr) -> bool {
+    matches!(call.clone().unalias(), Expr::AggregateFunction(call)
+        if call.params.distinct && ["stddev", "var"].iter().any(|it| call.func.name().starts_with(it)))
+}
+
+/// DataFusion's rule skips calls with an alias, so a projection gives them their names afterwards.
+fn split_under_aliases(
+    aggregate: &Aggregate,
+    config: &dyn OptimizerConfig,
+) -> Result<Transformed<LogicalPlan>> {
+    let calls = Vec::from_iter(aggregate.aggr_expr.iter().cloned().map(Expr::unalias));
+    let bare = Aggregate::try_new(aggregate.input.clone(), aggregate.group_expr.clone(), calls)?;
+    let split = SingleDistinctToGroupBy::new().rewrite(LogicalPlan::Aggregate(bare), config)?;
+    if !split.transformed {
+        return Ok(Transformed::no(LogicalPlan::Aggregate(aggregate.clone())));
+    }
+    let columns = split.data.schema().columns().into_iter().map(Expr::Column);
+    let named = (columns.zip(aggregate.schema.iter()))
+        .map(|(column, (table, field))| column.alias_qualified(table.cloned(), field.name()));
+    let projection = Projection::try_new(named.collect(), Arc::new(split.data))?;
+    Ok(Transformed::yes(LogicalPlan::Projection(projection)))
 }
 
 /// An aggregate panics on a key that its ORDER BY repeats, which `DISTINCT ON` passes to one.
