@@ -163,10 +163,8 @@ fn leave_free(node: &Node, bytes: &str) {
 #[test]
 fn retention_frees_a_full_disk_without_the_bucket() {
     // The paused stream holds the records against their age, but not on a full disk.
-    for (mode, limit) in [
-        ("down", "retention.ms=1000"),
-        ("silent", "retention.bytes=1"),
-    ] {
+    // All must be due at once, because the hold returns when the first ones have freed the disk.
+    for (mode, limit) in [("down", "retention.ms=1"), ("silent", "retention.bytes=1")] {
         let setup = on_small_disk(mode);
         leave_free(&setup.node, "100000");
         setup.ok(&format!("topic alter t -c {limit}"));
