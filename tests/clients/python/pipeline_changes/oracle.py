@@ -148,7 +148,7 @@ def without(columns, rows):
 def difference(expected, found, may_repeat):
     """Compares rows in any order, and describes how they differ. An absent column equals NULL."""
     def counts(rows):
-        rows = without(("joined", "_key", "_timestamp"), rows)
+        rows = without(("joined", "_key", "_op", "_timestamp"), rows)
         return collections.Counter(json.dumps({name: value for name, value in row.items() if value is not None}, sort_keys=True) for row in rows)
 
     sides = {"missing": counts(expected) - counts(found), "unexpected": counts(found) - counts(expected)}
