@@ -42,7 +42,7 @@ pub(crate) struct Bindings {
     pub(crate) meanings: Mutex<BTreeMap<String, Meaning>>,
     /// Schema ids of a stored query, by subject.
     pub(crate) schema_ids: BTreeMap<String, Option<i32>>,
-    /// Whether each input of a stored query was a table at its statement, by name.
+    /// Marks, by name, the inputs of a stored query that were tables at its statement.
     pub(crate) are_tables: BTreeMap<String, bool>,
     /// Planned plain views. They refer to the context, so the planner must clear them.
     pub(crate) tables: Mutex<BTreeMap<String, Arc<dyn TableProvider>>>,
