@@ -28,5 +28,7 @@ pub const LEVEL_OF_HISTORY: i16 = 7;
 pub const LEVEL_OF_WHOLE_VALUES: i16 = 8;
 /// From this level on, connectors, functions and projects can store the settings, states and kinds of sinks that 0.4 lacks.
 pub const LEVEL_OF_CONNECTORS: i16 = 9;
+/// From this level on, stored SQL can have [`Meaning::SHARED_PLANS`].
+pub const LEVEL_OF_SHARED_PLANS: i16 = 10;
 /// Highest level that this version supports, and the level of a new cluster.
-pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_CONNECTORS;
+pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_SHARED_PLANS;

@@ -14,13 +14,17 @@ impl Meaning {
     pub const TABLES: Self = Self(2);
     /// Columns have all that a schema accepts, and a value that does not fit is an error.
     pub const WHOLE_VALUES: Self = Self(3);
+    /// A plan computes an expression or a subquery once, however often the statement names it.
+    pub const SHARED_PLANS: Self = Self(4);
     /// The meaning of a new statement.
-    pub const CURRENT: Self = Self::WHOLE_VALUES;
+    pub const CURRENT: Self = Self::SHARED_PLANS;
 
     /// Returns the newest meaning that all nodes of a cluster at this feature level can run.
     #[must_use]
     pub fn at_level(level: i16) -> Self {
-        if level >= crate::LEVEL_OF_WHOLE_VALUES {
+        if level >= crate::LEVEL_OF_SHARED_PLANS {
+            Self::SHARED_PLANS
+        } else if level >= crate::LEVEL_OF_WHOLE_VALUES {
             Self::WHOLE_VALUES
         } else if level >= crate::LEVEL_OF_TABLES {
             Self::TABLES
