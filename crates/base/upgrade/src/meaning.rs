@@ -5,9 +5,24 @@ use serde::{Deserialize, Serialize};
 /// A *version of meaning*. Stored SQL keeps the version of its statement, so a release that changes
 /// an answer does so only for later versions. The default is that of SQL stored without one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Meaning(pub u16);
+pub struct Meaning(pub i16);
 
 impl Meaning {
+    /// The SQL of 0.2 and earlier, in the formats 1 and 2. See [`Self::OF_0_3`] for its places.
+    pub const OF_0_2: Self = Self(-1);
+    /// The SQL of 0.3, in format 3. That release stored no version, so the reader of its specs adds
+    /// this number, in the present spec and the earlier ones:
+    ///
+    /// | spec | place |
+    /// |---|---|
+    /// | stream or materialized view | `semantics.meaning`, and `sql.meaning` in each of `functions` that has `sql` |
+    /// | plain view | `meaning` |
+    /// | alert with `sql` | `meaning` |
+    /// | SQL function with `sql` | `sql.meaning` |
+    ///
+    /// A deployed function gets none. The reader keeps `forms`, `semantics.has_exact_literals` and
+    /// `state.continues` of a stream, and adds none of them: the planner refuses by what they were.
+    pub const OF_0_3: Self = Self(0);
     /// The meaning that SQL has in release 0.4.
     pub const FIRST: Self = Self(1);
     /// The name of a table means its current rows, and a step that keeps the key writes a table.
