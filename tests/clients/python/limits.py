@@ -1,0 +1,258 @@
+"""Gives a node of 512 MiB an input beyond each limit of docs/reference/limits.md.
+
+The first argument is JSON with the node's `pid`, `folder` and `postgres` address, a free `address`, and the URLs of
+`databases`. The variable MILLSTREAM_CASES selects the cases whose names match a regular expression.
+"""
+
+import json
+import os
+import re
+import socket
+import sys
+import threading
+import time
+from pathlib import Path
+
+import requests
+from command_line import KAFKA, URL, equal, eventually, parsed, run, sql
+
+NODE = json.loads(sys.argv[1])
+PAGE = Path(__file__).parents[3] / "docs/reference/limits.md"
+MIB = 1 << 20
+SIZE = 512 * MIB
+# The time of a refusal is that of the node's processors, which other work on the machine does not change.
+CPU_SECONDS_MAX = 5
+TIMEOUT = 120
+CASES = {}
+
+http = requests.Session()
+http.trust_env = False
+
+
+def case(row, stated, named):
+    """Adds the case of the page's `row`, whose limit contains `stated`. It returns a refusal that matches `named`."""
+
+    def add(attempt):
+        CASES.setdefault(row, []).append((stated, named, attempt))
+        return attempt
+
+    return add
+
+
+class Meter:
+    """Measures the CPU time and the highest anonymous memory of the node and its workers."""
+
+    def __init__(self):
+        self.restart()
+        threading.Thread(target=self.watch, daemon=True).start()
+
+    def restart(self):
+        """A case calls this after its preparations."""
+        self.began = self.sample()[0]
+        self.peak = 0
+
+    def watch(self):
+        while True:
+            memory = self.sample()[1]
+            self.peak = max(self.peak, memory)
+            time.sleep(0.01)
+
+    def seconds(self):
+        return self.sample()[0] - self.began
+
+    def sample(self):
+        pids, ticks, memory = [str(NODE["pid"])], 0, 0
+        for pid in pids:
+            try:
+                ticks += sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]))
+                resident, shared = map(int, Path(f"/proc/{pid}/statm").read_text().split()[1:3])
+                memory += (resident - shared) * os.sysconf("SC_PAGE_SIZE")
+                for children in Path(f"/proc/{pid}/task").glob("*/children"):
+                    pids += children.read_text().split()
+            except OSError:
+                continue  # The process or thread has ended.
+        return ticks / os.sysconf("SC_CLK_TCK"), memory
+
+
+METER = Meter()
+
+
+def refused(path, body, kind="application/json", method="POST", **headers):
+    """Returns the answer to a request that must fail. The node can answer before it has read the body."""
+    body = body if isinstance(body, bytes) else json.dumps(body).encode()
+    host, port = URL.removeprefix("http://").rsplit(":", 1)
+    fields = {"host": f"{host}:{port}", "content-type": kind, "content-length": len(body), "connection": "close"}
+    lines = [f"{name.replace('_', '-')}: {value}" for name, value in (fields | headers).items()]
+    answer = b""
+    with socket.create_connection((host, port), TIMEOUT) as connection:
+        try:
+            connection.sendall("\r\n".join([f"{method} {path} HTTP/1.1", *lines, "", ""]).encode() + body)
+        except ConnectionError:
+            pass  # The answer has arrived before.
+        try:
+            while piece := connection.recv(1 << 16):
+                answer += piece
+        except ConnectionResetError:
+            pass
+    assert answer.startswith(b"HTTP/1.1 4"), answer[:500]
+    return answer.partition(b"\r\n\r\n")[2].decode()
+
+
+def fails(line, *more, stdin=""):
+    """Returns the error of a command that must fail."""
+    try:
+        output = run(line, *more, stdin=stdin)
+    except AssertionError as error:
+        return str(error).removeprefix(f"{line} {more}: ")
+    raise AssertionError(f"{line} has succeeded: {output:.500}")
+
+
+def register(subject, schema, **more):
+    answer = http.post(f"{URL}/subjects/{subject}/versions", json={"schema": json.dumps(schema), **more})
+    assert answer.ok, answer.text
+
+
+def record(name, *fields):
+    return {"type": "record", "name": name, "fields": list(fields)}
+
+
+@case("Batch of records", "1,048,588 bytes", r"1048588.*max\.message\.bytes")
+def batch():
+    return fails("topic produce probe", stdin=json.dumps({"text": "x" * 2 * MIB}))
+
+
+@case("Request of Kafka's protocol", "100 MiB", r"104857600")
+def kafka_request():
+    host, port = KAFKA.rsplit(":", 1)
+    with socket.create_connection((host, port), TIMEOUT) as connection:
+        connection.sendall((1 << 30).to_bytes(4))
+        equal(connection.recv(1), b"")
+    log = Path(NODE["folder"], "node.log")
+    return eventually(lambda: "".join(line for line in log.read_text().splitlines() if str(1 << 30) in line))
+
+
+@case("Name of a topic", "249 characters", r"\b249\b")
+def topic_name():
+    return fails(f"topic create {'n' * 250}")
+
+
+@case("Partitions of a topic", "10,000", r"\b10000\b")
+def partitions():
+    return fails("topic create wide --partitions 10001")
+
+
+@case("Body of a request", "8 MiB", r"\b8388608 bytes")
+def body():
+    return refused("/v1/topics", {"name": "x" * 9 * MIB})
+
+
+@case("Body of a request to the API of SQS or EventBridge", "4 MiB", r"\b4194304 bytes")
+def aws_body():
+    message = {"MessageBody": "x" * 5 * MIB}
+    return refused("/", message, "application/x-amz-json-1.0", x_amz_target="AmazonSQS.SendMessage")
+
+
+@case("Component of a function", "64 MiB", r"\b67108864 bytes")
+def component():
+    return refused("/v1/components", bytes(65 * MIB), "application/wasm", "PUT")
+
+
+@case("Settings of a deployment", "1 MiB", r"\b1048576\b")
+def settings():
+    path = Path(NODE["folder"], "settings.json")
+    path.write_text(json.dumps({"settings": {"url": f"http://{NODE['address']}/", "headers": {"a": "x" * 2 * MIB}}}))
+    return fails(f"connector create large --type http-sink --topic probe --file {path}")
+
+
+@case("Text of a schema", "1 MiB", r"\b1048576\b")
+def schema_text():
+    return refused("/subjects/large/versions", {"schema": json.dumps(record("R") | {"doc": "x" * MIB})})
+
+
+@case("Chain of references", "16 levels", r"\b16\b")
+def references():
+    def link(level):
+        named = [{"name": f"R{level - 1}", "subject": f"chain-{level - 1}", "version": 1}] if level else []
+        return record(f"R{level}", *({"name": "next", "type": it["name"]} for it in named)), named
+
+    for level in range(17):
+        schema, named = link(level)
+        register(f"chain-{level}", schema, references=named)
+    schema, named = link(17)
+    return refused("/subjects/chain-17/versions", {"schema": json.dumps(schema), "references": named})
+
+
+def put_events(*data):
+    events = [{"specversion": "1.0", "id": str(n), "source": "/", "type": "t", "data": it} for n, it in enumerate(data)]
+    return refused("/v1/buses/probe/events", events, "application/cloudevents-batch+json")
+
+
+@case("Event", "1,000,000 bytes", r"\b1000000\b")
+def event():
+    return put_events("x" * 1_000_000)
+
+
+@case("Events of a request", "10,000", r"\b10000\b")
+def events():
+    return put_events(*range(10_001))
+
+
+@case("Targets of a rule", "20", r"\b20\b")
+def targets():
+    return fails("rule create many --bus probe --pattern", '{"type":["t"]}', *(f"--to-topic=t{n}" for n in range(21)))
+
+
+@case("Event pattern", "64 KiB", r"\b65536\b")
+def pattern():
+    return fails("rule create long --bus probe --to-topic out --pattern", json.dumps({"type": ["x" * (64 << 10)]}))
+
+
+@case("Statement", "1 MiB", r"\b1048576\b")
+def statement():
+    return fails("sql", stdin=f"SELECT '{'x' * MIB}'")
+
+
+def listed():
+    """Returns the limit of each row of the page."""
+    rows = [line.split("|")[1:3] for line in PAGE.read_text().splitlines() if line.startswith("| ")]
+    pairs = [(name.strip(), limit) for name, limit in rows if name != " input "]
+    equal(len(dict(pairs)), len(pairs))
+    return dict(pairs)
+
+
+def serves(number):
+    run("topic produce probe", stdin=json.dumps({"n": number}))
+    equal(parsed(run("topic consume probe"))[-1], {"n": number})
+    equal(sql("SELECT count(*) AS n FROM probe"), [{"n": number}])
+
+
+def check(named, attempt):
+    METER.restart()
+    refusal = attempt()
+    seconds = METER.seconds()
+    print(f"{attempt.__name__}: {seconds:.1f} s, {METER.peak // MIB} MiB: {refusal.strip():.400}", file=sys.stderr)
+    assert re.search(named, refusal, re.DOTALL), f"the refusal does not match {named}: {refusal:.2000}"
+    assert seconds <= CPU_SECONDS_MAX, f"the refusal took {seconds} s of CPU time"
+    assert METER.peak <= SIZE, f"the node took {METER.peak // MIB} MiB"
+
+
+def main():
+    limits = listed()
+    assert limits.keys() == CASES.keys(), f"a row lacks its case, or a case its row: {limits.keys() ^ CASES.keys()}"
+    run("topic create probe --partitions 1")
+    run("bus create probe")
+    selected = os.environ.get("MILLSTREAM_CASES", "")
+    cases = [(row, *it) for row in CASES for it in CASES[row] if re.search(selected, it[2].__name__)]
+    failures = []
+    for number, (row, stated, named, attempt) in enumerate(cases, 1):
+        try:
+            assert stated in limits[row], f"the page says {limits[row]}, expected {stated}"
+            check(named, attempt)
+        except AssertionError as error:
+            failures.append(f"{row} ({attempt.__name__}): {error}")
+        serves(number)
+    assert cases and not failures, "\n".join(failures)
+
+
+if __name__ == "__main__":
+    main()
