@@ -6,9 +6,11 @@
 //! nothing to damage. `docs/internals/add-an-upgrade-step.md` says how to add one.
 
 mod meaning;
+pub mod metadata;
 pub mod spec;
 pub mod state;
 pub mod table;
+pub mod task;
 
 pub use meaning::Meaning;
 

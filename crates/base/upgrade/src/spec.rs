@@ -26,15 +26,18 @@ pub fn convert<'a>(kind: &str, spec: &'a Value) -> Cow<'a, Value> {
 #[must_use]
 pub fn convert_stored(kind: &str, stored: &Value) -> Option<Value> {
     let mut next = stored.clone();
-    let apply = |spec: &mut Value| *spec = convert(kind, spec).into_owned();
-    match next.get_mut("spec") {
+    for_each(&mut next, |spec| *spec = convert(kind, spec).into_owned());
+    (next != *stored).then_some(next)
+}
+
+pub(crate) fn for_each(stored: &mut Value, apply: impl Fn(&mut Value)) {
+    match stored.get_mut("spec") {
         Some(spec) => apply(spec),
-        None => apply(&mut next),
+        None => apply(stored),
     }
-    let history = next.get_mut("history").and_then(Value::as_array_mut);
+    let history = stored.get_mut("history").and_then(Value::as_array_mut);
     let entries = history.into_iter().flatten();
     entries.filter_map(|entry| entry.get_mut(1)).for_each(apply);
-    (next != *stored).then_some(next)
 }
 
 /// Returns the *origin* of a stream or view with state: the identity of the statement at which its
