@@ -6,6 +6,7 @@ use pgwire::messages::DecodeContext;
 pub(crate) use pgwire::messages::PgWireFrontendMessage as Message;
 use std::ffi::CStr;
 
+pub(crate) const COPY_DATA: u8 = b'd';
 pub(crate) const PARSE: u8 = b'P';
 pub(crate) const QUERY: u8 = b'Q';
 pub(crate) const SYNC: u8 = b'S';
@@ -20,7 +21,7 @@ pub(crate) fn decode(tag: u8, body: BytesMut) -> Result<Message, Error> {
         b'D' => decode_body(body, 1).map(Message::Describe),
         b'E' => decode_body(body, 1).map(Message::Execute),
         b'C' => decode_body(body, 1).map(Message::Close),
-        b'd' => decode_body(body, 0).map(Message::CopyData),
+        COPY_DATA => decode_body(body, 0).map(Message::CopyData),
         b'c' => decode_body(body, 0).map(Message::CopyDone),
         b'f' => decode_body(body, 1).map(Message::CopyFail),
         b'H' => decode_body(body, 0).map(Message::Flush),

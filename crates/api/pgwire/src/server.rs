@@ -7,7 +7,7 @@ use crate::message::{self, Fields};
 use crate::negotiation::CANCEL_REQUEST;
 use crate::session::Session;
 use crate::settings::Settings;
-use crate::wire::{self, Io, LOGIN_TIME_MAX, MESSAGE_BYTES_MAX, Reader, Writer};
+use crate::wire::{self, Io, LOGIN_TIME_MAX, Reader, Writer};
 use millstream_access::{Access, Caller};
 use millstream_runtime::{Runtime, Slot, Slots};
 use millstream_statements::{Cancel, Statements};
@@ -130,7 +130,7 @@ impl Server {
         cancelled: &Notify,
     ) -> Result<(), Error> {
         loop {
-            let (tag, body) = reader.next(MESSAGE_BYTES_MAX).await?;
+            let (tag, body) = reader.request().await?;
             if tag == message::TERMINATE {
                 return Ok(());
             }

@@ -117,11 +117,15 @@ impl<'a> Session<'a> {
 
     /// Handles one message. Dropping the future cancels its statement. [`Self::finish_message`]
     /// must follow in either case.
-    pub(crate) async fn handle(&mut self, tag: u8, body: BytesMut) -> Result<(), Error> {
-        if self.is_skipping {
+    pub(crate) async fn handle(
+        &mut self,
+        tag: u8,
+        body: Result<BytesMut, Error>,
+    ) -> Result<(), Error> {
+        if self.is_skipping || (tag == message::COPY_DATA && self.upload.is_none()) {
             return Ok(());
         }
-        let message = message::decode(tag, body)?;
+        let message = message::decode(tag, body?)?;
         if let Some(upload) = self.upload.take() {
             return self.receive(upload, message).await;
         }

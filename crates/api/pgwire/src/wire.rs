@@ -11,7 +11,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, Wr
 /// Size limit of a message before the login.
 pub(crate) const LOGIN_BYTES_MAX: usize = 10_000;
 /// Size limit of a message after the login.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// Size limit of a message in PostgreSQL. A larger length means that the client has lost its place.
+const PROTOCOL_BYTES_MAX: usize = 1 << 30;
 /// Time limit of the TLS handshake, and of the login.
 pub(crate) const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
 /// Size at which responses are sent without waiting for `Sync`, and up to which requests are read
@@ -59,6 +61,36 @@ impl Reader {
             }
             self.fill().await?;
         }
+    }
+
+    /// Like [`Self::next`], after the login. It discards a body that is too large, so that the session
+    /// can go on, and is therefore not cancel safe.
+    pub(crate) async fn request(&mut self) -> Result<(u8, Result<BytesMut, Error>), Error> {
+        while self.buffer.len() < 5 {
+            self.fill().await?;
+        }
+        let length = body_length((&self.buffer[1..]).get_u32(), PROTOCOL_BYTES_MAX)?;
+        if length <= MESSAGE_BYTES_MAX {
+            let (tag, body) = self.next(length).await?;
+            return Ok((tag, Ok(body)));
+        }
+        let tag = self.buffer[0];
+        let mut rest = length + 5;
+        while rest > self.buffer.len() {
+            rest -= self.buffer.len();
+            self.buffer.clear();
+            self.fill().await?;
+        }
+        self.buffer.advance(rest);
+        let what = match tag {
+            b'B' => "the parameters of the statement have",
+            crate::message::COPY_DATA => "a part of the data of COPY has",
+            _ => "the statement has",
+        };
+        let message = format!(
+            "{what} {length} bytes, and the limit of a message is {MESSAGE_BYTES_MAX}; send the data in smaller parts"
+        );
+        Ok((tag, Err(Error::new(code::LIMIT_EXCEEDED, message))))
     }
 
     /// Returns the type of the next message if it has begun to arrive.
