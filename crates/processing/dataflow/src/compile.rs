@@ -40,7 +40,7 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::physical_expr::create_physical_expr;
-use millstream_sql_dialect::{guard_expression, unsupported};
+use millstream_sql_dialect::{compute_early, guard_expression, unsupported};
 use requirements::Deadline;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,7 +57,9 @@ pub fn compile(
     options: Options,
     find_table: FindTable,
 ) -> Result<Program> {
-    let optimized = guests::extract_calls(optimize::optimize(state, plan)?)?;
+    let optimized = optimize::optimize(state, plan)?;
+    let optimized = compute_early(state, optimized, options.lateness_ms.is_some())?;
+    let optimized = guests::extract_calls(optimized)?;
     let optimized = grouping_sets::expand(clock::split_filters(optimized)?)?;
     let attempt = |options: Options, trusts_table_keys: bool, is_eager: bool| {
         let mut compiler = Compiler {

@@ -10,6 +10,7 @@ mod arrays;
 mod assignment;
 mod calls;
 mod casts;
+mod chains;
 mod comparisons;
 mod conditionals;
 mod expressions;

@@ -30,6 +30,7 @@ pub(crate) mod percentile;
 pub(crate) mod quoting;
 pub(crate) mod registry;
 pub(crate) mod regular_expressions;
+pub(crate) mod steps;
 pub(crate) mod sum;
 pub(crate) mod template;
 pub(crate) mod text_form;

@@ -12,8 +12,10 @@
 mod as_of;
 mod bind;
 mod budget;
+mod chains;
 mod client_values;
 mod coercion;
+mod early_values;
 mod error;
 mod error_messages;
 mod foreign;
@@ -49,6 +51,7 @@ pub use as_of::as_of_versions;
 pub use bind::Targets;
 pub use budget::QueryBudget;
 pub use client_values::ClientValues;
+pub use early_values::compute_early;
 pub use error::{Error, SqlState};
 pub use error_messages::{ErrorContext, explain_error};
 pub use foreign::refuse_foreign_definition;

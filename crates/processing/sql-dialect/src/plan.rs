@@ -5,8 +5,8 @@ use crate::moving_frames::MovingFrames;
 use crate::semantics::{Semantics, check_meaning};
 use crate::stubs::Provider;
 use crate::{
-    as_of, coercion, functions, guards, lateral, names, opaque_filters, optimizer_rules, orders,
-    result_types, stubs, subqueries, syntax,
+    as_of, chains, coercion, compute_early, functions, guards, lateral, names, opaque_filters,
+    optimizer_rules, orders, result_types, stubs, subqueries, syntax,
 };
 use arrow::datatypes::Field;
 use datafusion::common::tree_node::Transformed;
@@ -17,6 +17,7 @@ use datafusion::optimizer::{Optimizer, OptimizerContext};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::planner::PlannerContext;
 use datafusion::sql::sqlparser::ast::Expr as SqlExpr;
+use millstream_upgrade::Meaning;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -61,7 +62,12 @@ pub async fn plan_statement(
     names::repeated::rewrite(&mut statement, &joined);
     names::labels::rewrite(&mut statement);
     as_of::mark(&mut statement)?;
-    syntax::standard_sql(&mut statement).map_or(Ok(()), stubs::rewrite)?;
+    if let Some(sql) = syntax::standard_sql(&mut statement) {
+        if Semantics::meaning_in(state) >= Meaning::SHARED_PLANS {
+            chains::flatten(sql);
+        }
+        stubs::rewrite(sql)?;
+    }
     let mut provider = Provider::new(state);
     provider.open_tables(&statement).await?;
     let unbound = provider.planner().statement_to_plan(statement)?;
@@ -96,7 +102,7 @@ pub(crate) fn unbound_expression(
 
 /// Optimizes the plan of a batch query.
 pub fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
-    finish(state.optimize(plan)?)
+    finish(state, state.optimize(plan)?)
 }
 
 /// Like [`optimize`], with one pass of only the rules that a read of few rows needs. The plan must
@@ -118,12 +124,13 @@ pub fn optimize_small(state: &SessionState, plan: &LogicalPlan) -> Result<Logica
     if let Some(time) = state.execution_props().query_execution_start_time {
         context = context.with_query_execution_start_time(time);
     }
-    finish(Optimizer::with_rules(rules).optimize(analyzed, &context, |_, _| {})?)
+    let optimized = Optimizer::with_rules(rules).optimize(analyzed, &context, |_, _| {})?;
+    finish(state, optimized)
 }
 
 /// Runs the passes that follow DataFusion's optimizer.
-fn finish(optimized: LogicalPlan) -> Result<LogicalPlan> {
-    let optimized = optimized
+fn finish(state: &SessionState, optimized: LogicalPlan) -> Result<LogicalPlan> {
+    let optimized = compute_early(state, optimized, false)?
         .transform_up_with_subqueries(align_recursion)?
         .data;
     let optimized = functions::parse_json_once(optimized)?;

@@ -1,6 +1,8 @@
 //! Settings that change the meaning of a statement.
 
 use crate::Error;
+use datafusion::common::config::{ConfigExtension, ConfigOptions};
+use datafusion::common::extensions_options;
 use datafusion::execution::SessionState;
 use millstream_upgrade::Meaning;
 use serde::{Deserialize, Serialize};
@@ -14,6 +16,17 @@ pub struct Semantics {
     pub time_zone: Option<String>,
     #[serde(default)]
     pub meaning: Meaning,
+}
+
+extensions_options! {
+    /// The meaning for the rules of the analyzer and the optimizer, which get only the options.
+    struct RuleOptions {
+        meaning: i32, default = Meaning::CURRENT.0.into()
+    }
+}
+
+impl ConfigExtension for RuleOptions {
+    const PREFIX: &'static str = "millstream";
 }
 
 impl Default for Semantics {
@@ -34,6 +47,12 @@ impl Semantics {
         semantics.map_or(Meaning::CURRENT, |semantics| semantics.meaning)
     }
 
+    /// Like [`Self::meaning_in`], for a rule.
+    pub(crate) fn meaning_of(options: &ConfigOptions) -> Meaning {
+        let own = options.extensions.get::<RuleOptions>();
+        own.map_or(Meaning::CURRENT, |own| Meaning(own.meaning as i16))
+    }
+
     /// Returns these semantics for a stored query that has its own version of meaning.
     #[must_use]
     pub fn with(&self, meaning: Meaning) -> Self {
@@ -46,6 +65,10 @@ impl Semantics {
     /// Makes a session plan its statements with these semantics.
     pub fn configure(&self, state: &mut SessionState) {
         state.config_mut().set_extension(Arc::new(self.clone()));
+        if Self::meaning_of(state.config_options()) != self.meaning {
+            let meaning = self.meaning.0.into();
+            (state.config_mut().options_mut().extensions).insert(RuleOptions { meaning });
+        }
     }
 }
 

@@ -3,13 +3,14 @@
 
 use crate::grammar::Postgres;
 use crate::limits::PARSER_DEPTH_MAX;
-use crate::syntax::{schemas, system_time, table_calls, time_windows};
+use crate::syntax::{schemas, standard_sql, system_time, table_calls, time_windows};
 use crate::tokens::{PositionedToken, first_tokens, parser_tokens, split_statements, tokens};
-use crate::{Error, set_returning};
+use crate::{Error, chains, set_returning};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::Statement as Sql;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::Token;
+use millstream_upgrade::Meaning;
 
 /// Kind of a statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +76,7 @@ pub fn identifier(value: &str, quoted: bool) -> String {
 }
 
 /// Parses one statement that returns rows. Call this on a thread with a large stack.
-pub fn parse_query(sql: &str) -> Result<Statement, Error> {
+pub fn parse_query(sql: &str, meaning: Meaning) -> Result<Statement, Error> {
     let statements = split_statements(sql)?;
     let statement = match statements.as_slice() {
         [] => return Err(Error::Empty),
@@ -114,7 +115,7 @@ pub fn parse_query(sql: &str) -> Result<Statement, Error> {
         ));
     }
     check_set_operations(&tokens)?;
-    let mut statement = parse(statement)?;
+    let mut statement = parse(statement, meaning)?;
     check(&statement)?;
     check_show(&statement, &tokens)?;
     set_returning::rewrite(&mut statement)?;
@@ -123,10 +124,10 @@ pub fn parse_query(sql: &str) -> Result<Statement, Error> {
 
 /// Parses the text after `AS` of a stream or materialized view. Call this on a thread with a large
 /// stack.
-pub fn parse_continuous_query(sql: &str) -> Result<Statement, Error> {
+pub fn parse_continuous_query(sql: &str, meaning: Meaning) -> Result<Statement, Error> {
     let tokens = tokens(sql)?;
     check_set_operations(&tokens)?;
-    let mut statement = parse(sql)?;
+    let mut statement = parse(sql, meaning)?;
     set_returning::rewrite(&mut statement)?;
     Ok(statement)
 }
@@ -164,7 +165,7 @@ fn check_set_operations(tokens: &[PositionedToken]) -> Result<(), Error> {
     })
 }
 
-fn parse(sql: &str) -> Result<Statement, Error> {
+fn parse(sql: &str, meaning: Meaning) -> Result<Statement, Error> {
     let parsed = DFParserBuilder::new(parser_tokens(sql)?)
         .with_dialect(&Postgres)
         .with_recursion_limit(PARSER_DEPTH_MAX)
@@ -185,6 +186,9 @@ fn parse(sql: &str) -> Result<Statement, Error> {
     }
     let mut statements = parsed.map_err(|error| crate::error_messages::syntax_error(&error))?;
     let mut statement = statements.pop_front().ok_or(Error::Empty)?;
+    if meaning >= Meaning::SHARED_PLANS {
+        standard_sql(&mut statement).map_or(Ok(()), chains::limit)?;
+    }
     system_time::rewrite(&mut statement)?;
     time_windows::rewrite(&mut statement);
     schemas::rewrite(&mut statement);
@@ -310,6 +314,10 @@ pub(crate) fn no_sequences() -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse_query(sql: &str) -> Result<Statement, Error> {
+        super::parse_query(sql, Meaning::CURRENT)
+    }
 
     #[test]
     fn streams_are_distinguished_from_queries() {

@@ -53,7 +53,10 @@ pub(crate) const MERGED: &str = "__undeclared";
 pub(crate) const MEMBER: &str = "__member";
 /// Constant key of `GROUP BY`. The keys after it are equal in all rows of a group.
 pub(crate) const IMPLIED: &str = "__implied";
+/// `__chain(first, symbol, operand, ...)` applies operators from left to right. See `chains`.
+pub(crate) const CHAIN: &str = "__chain";
 const INTERNAL: &[&str] = &[
+    CHAIN,
     ROW,
     MERGED,
     MEMBER,
@@ -73,8 +76,11 @@ pub const WINDOW_TIME: &str = "__window_time";
 pub(crate) struct Stub {
     name: String,
     /// Set for an operator between two arguments, whose symbol is `name`.
-    pub(crate) is_infix: bool,
+    is_infix: bool,
 }
+
+/// The symbol of an operator, and its right operand.
+pub(crate) type Link<'a> = (&'a str, &'a Expr);
 
 /// Returns a call for a plan that is not yet bound.
 #[must_use]
@@ -112,35 +118,48 @@ impl Stub {
         &self.name
     }
 
-    /// Writes a chain of operators without recursion into its left side, which can be very deep.
-    fn infix_name<'a>(&'a self, mut left: &'a Expr, right: &'a Expr) -> String {
-        let mut chain = vec![(self, right)];
-        while let Some((stub, [next, right])) = Self::of(left).filter(|(stub, _)| stub.is_infix) {
-            if stub.is_sum() && chain.last().is_some_and(|(outer, _)| outer.is_product()) {
-                break;
+    /// Returns the first operand and the links if a call ends a chain of operators. It does not
+    /// recurse into the left side, which can be very deep.
+    pub(crate) fn chain<'a>(&'a self, args: &'a [Expr]) -> Option<(&'a Expr, Vec<Link<'a>>)> {
+        let mut first = None;
+        let mut links = Vec::new();
+        let mut call = Some((self, args));
+        while let Some((stub, [left, rest @ ..])) = call.filter(|(stub, _)| stub.is_link()) {
+            if stub.is_infix {
+                links.push((stub.symbol(), rest.first()?));
             }
-            chain.push((stub, right));
-            left = next;
+            for [symbol, right] in rest.as_chunks().0.iter().rev() {
+                links.push((symbol.as_literal()?.try_as_str()??, right));
+            }
+            first = Some(left);
+            call = Self::of(left);
         }
-        let mut name = operand_name(left, false);
-        for (stub, right) in chain.into_iter().rev() {
-            let is_path = stub.name.ends_with('>') && stub.name.starts_with(['-', '#']);
-            let _ = write!(name, " {} {}", stub.shown(), operand_name(right, is_path));
+        links.reverse();
+        Some((first?, links))
+    }
+
+    fn is_link(&self) -> bool {
+        self.is_infix || self.name == CHAIN
+    }
+}
+
+fn is_sum(symbol: &str) -> bool {
+    matches!(symbol, "+" | "-")
+}
+
+fn chain_name(first: &Expr, links: &[Link<'_>]) -> String {
+    let mut name = operand_name(first, false);
+    let mut previous = "";
+    for &(symbol, right) in links {
+        if is_sum(previous) && matches!(symbol, "*" | "/" | "%") {
+            name = format!("({name})");
         }
-        name
+        let is_path = symbol.ends_with('>') && symbol.starts_with(['-', '#']);
+        let shown = if symbol == "<>" { "!=" } else { symbol };
+        let _ = write!(name, " {shown} {}", operand_name(right, is_path));
+        previous = symbol;
     }
-
-    fn shown(&self) -> &str {
-        if self.name == "<>" { "!=" } else { &self.name }
-    }
-
-    fn is_sum(&self) -> bool {
-        matches!(self.symbol(), "+" | "-")
-    }
-
-    fn is_product(&self) -> bool {
-        matches!(self.symbol(), "*" | "/" | "%")
-    }
+    name
 }
 
 /// A sum has parentheses, so that `sum((a + b) * c)` and `sum(a + b * c)` have different names.
@@ -148,7 +167,12 @@ fn operand_name(operand: &Expr, is_path: bool) -> String {
     match (operand, Stub::of(operand)) {
         (Expr::Literal(ScalarValue::Utf8(Some(text)), _), _) if is_path => format!("'{text}'"),
         (Expr::Literal(value, _), _) if is_path => value.to_string(),
-        (_, Some((stub, _))) if stub.is_sum() => format!("({})", operand.schema_name()),
+        (_, Some((stub, args)))
+            if (stub.chain(args))
+                .is_some_and(|(_, all)| all.last().is_some_and(|it| is_sum(it.0))) =>
+        {
+            format!("({})", operand.schema_name())
+        }
         _ => operand.schema_name().to_string(),
     }
 }
@@ -161,7 +185,7 @@ impl ScalarUDFImpl for Stub {
     fn schema_name(&self, args: &[Expr]) -> Result<String> {
         let names = || Vec::from_iter(args.iter().map(|arg| arg.schema_name().to_string()));
         Ok(match (self.symbol(), args) {
-            (_, [left, right]) if self.is_infix => self.infix_name(left, right),
+            _ if let Some((first, links)) = self.chain(args) => chain_name(first, &links),
             (UNTYPED | LIST, [value]) => value.schema_name().to_string(),
             (OPERATOR, [Expr::Literal(symbol, _), value]) => match symbol.to_string().as_str() {
                 "+" => value.schema_name().to_string(),

@@ -133,7 +133,7 @@ fn with_joins(projection: &Projection, config: &dyn OptimizerConfig) -> Result<O
 }
 
 /// Rewrites the expressions of a node, and keeps the names of its columns.
-fn keeping_names(
+pub(crate) fn keeping_names(
     node: LogicalPlan,
     mut rewrite: impl FnMut(Expr) -> Result<Expr>,
 ) -> Result<LogicalPlan> {

@@ -14,6 +14,7 @@ use millstream_sql_dialect::{
     ErrorContext, ScalarFunctions, explain_error, logical_plan, optimize, parse_continuous_query,
     parse_query,
 };
+use millstream_upgrade::Meaning;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -75,7 +76,7 @@ impl Database {
     pub(super) async fn query(&self, sql: &str) -> Result<Vec<String>, Error> {
         let mut state = self.state.clone();
         state.mark_start_execution();
-        let statement = parse_query(sql)?;
+        let statement = parse_query(sql, Meaning::CURRENT)?;
         let batches = async {
             let plan = optimize(&state, &logical_plan(&state, statement).await?)?;
             let planner = state.query_planner();
@@ -88,7 +89,8 @@ impl Database {
 
     pub(super) async fn view(&self, sql: &str, options: Options) -> Result<View, Error> {
         let program = async |options| {
-            let plan = logical_plan(&self.state, parse_continuous_query(sql)?).await;
+            let plan =
+                logical_plan(&self.state, parse_continuous_query(sql, Meaning::CURRENT)?).await;
             let program = plan.and_then(|plan| compile(&self.state, &plan, options, find_table));
             program.map_err(explain)
         };

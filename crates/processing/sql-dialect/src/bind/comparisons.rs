@@ -250,7 +250,7 @@ fn widest_decimal(left: &DataType, right: &DataType) -> Option<DataType> {
 }
 
 /// A list compares the bits of floats, so it needs both zeros.
-fn other_zero(item: &Expr) -> Option<Expr> {
+pub(super) fn other_zero(item: &Expr) -> Option<Expr> {
     match item.as_literal()? {
         ScalarValue::Float32(Some(zero)) if *zero == 0.0 => Some(lit(-zero)),
         ScalarValue::Float64(Some(zero)) if *zero == 0.0 => Some(lit(-zero)),

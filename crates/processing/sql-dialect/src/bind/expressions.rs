@@ -38,7 +38,9 @@ impl Binder<'_> {
             Expr::Literal(value, _) => literal(value),
             Expr::Placeholder(parameter) => Ok(self.parameter(&parameter.id)),
             Expr::ScalarFunction(call) => match Stub::of(expr) {
-                Some((stub, _)) if stub.is_infix => self.chain(expr),
+                Some((stub, args)) if let Some((first, links)) = stub.chain(args) => {
+                    self.chain(first, &links)
+                }
                 Some((stub, _)) if has(stub.symbol(), &[Kind::Rows]) => {
                     let what = format!("{}, which returns rows, in this place", stub.symbol());
                     Err(unsupported(&what, "call it in the select list or in FROM").into())
@@ -232,22 +234,7 @@ impl Binder<'_> {
         Ok(binary_expr(low, op, high))
     }
 
-    /// Binds a chain of operators without recursion into its left side, which can be very deep.
-    fn chain(&mut self, mut expr: &Expr) -> Result<Value> {
-        let mut steps = Vec::new();
-        while let Some((stub, [left, right])) = Stub::of(expr).filter(|(stub, _)| stub.is_infix) {
-            steps.push((stub.symbol(), right));
-            expr = left;
-        }
-        let mut value = self.expr(expr)?;
-        for (symbol, right) in steps.into_iter().rev() {
-            let right = self.expr(right)?;
-            value = self.operator(value, symbol, right)?;
-        }
-        Ok(value)
-    }
-
-    fn operator(&self, left: Value, symbol: &str, right: Value) -> Result<Value> {
+    pub(super) fn operator(&self, left: Value, symbol: &str, right: Value) -> Result<Value> {
         let test = match symbol {
             "AND" | "OR" => {
                 let op = if symbol == "OR" {

@@ -3,6 +3,7 @@
 use super::casts::{layout_for, shared_source};
 use super::{Binder, Bound, Need, Value, keys, named};
 use crate::SqlState;
+use crate::chains::SHORT_LINKS_MAX;
 use crate::signatures::common_type;
 use crate::statement::unsupported;
 use crate::subqueries::subquery_of;
@@ -16,6 +17,7 @@ use datafusion::logical_expr::{
     Distinct, Expr, Join, LogicalPlan, LogicalPlanBuilder, RecursiveQuery, Union, Values,
 };
 use millstream_schema::FREE_NUMERIC;
+use millstream_upgrade::Meaning;
 use std::iter::zip;
 use std::sync::Arc;
 
@@ -48,7 +50,11 @@ impl Binder<'_> {
     }
 
     pub(super) fn union(&mut self, union: Union) -> Result<Bound> {
-        let inputs = union.inputs.into_iter().map(|input| self.input(input));
+        // A long chain has been balanced, so its pairs must not get types of their own.
+        let all = (self.meaning >= Meaning::SHARED_PLANS).then(|| united(&union.inputs));
+        let long = all.filter(|all| all.len() > SHORT_LINKS_MAX);
+        let parts = long.unwrap_or(union.inputs);
+        let inputs = parts.into_iter().map(|input| self.input(input));
         let inputs = inputs.collect::<Result<_>>()?;
         let (inputs, columns) = self.aligned(inputs, "UNION")?;
         let plans = inputs.into_iter().map(|input| Arc::new(input.plan));
@@ -168,6 +174,15 @@ impl Binder<'_> {
         });
         Ok((inputs.collect::<Result<_>>()?, columns))
     }
+}
+
+/// Returns the inputs of a union, with those of the unions among them.
+fn united(inputs: &[Arc<LogicalPlan>]) -> Vec<Arc<LogicalPlan>> {
+    let parts = inputs.iter().flat_map(|input| match input.as_ref() {
+        LogicalPlan::Union(inner) => united(&inner.inputs),
+        _ => vec![input.clone()],
+    });
+    parts.collect()
 }
 
 /// DataFusion computes `VALUES` while it plans, so rows with subqueries become a union.

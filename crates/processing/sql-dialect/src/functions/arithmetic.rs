@@ -65,7 +65,7 @@ impl AnalyzerRule for Arithmetic {
     }
 }
 
-fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+pub(super) fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     if let Expr::Negative(value) = &expr {
         let result = type_of(value, schema)?;
         if result.is_signed_integer() {

@@ -38,7 +38,7 @@ pub(crate) struct EachElement {
 
 /// An expression on its way to another node. A plan with any other expression stays on its node.
 #[derive(Serialize, Deserialize)]
-enum Portable {
+pub(super) enum Portable {
     Column(String),
     Literal(Option<String>, String),
     Cast(Box<Self>, String),
@@ -75,27 +75,33 @@ impl EachElement {
             let rows = zip(0.., lengths()).flat_map(|(row, count)| std::iter::repeat_n(row, count));
             inner.push(take(operand, &Int32Array::from_iter_values(rows), None)?);
         }
+        let results = evaluate(&self.expr, [ELEMENT, OPERAND], inner)?;
         Ok(Arc::new(ListArray::try_new(
             item.clone(),
             OffsetBuffer::from_lengths(lengths()),
-            cast(&self.evaluate(inner)?, item.data_type())?,
+            cast(&results, item.data_type())?,
             lists.nulls().cloned(),
         )?))
     }
+}
 
-    fn evaluate(&self, columns: Vec<ArrayRef>) -> Result<ArrayRef> {
-        let fields = zip([ELEMENT, OPERAND], &columns)
-            .map(|(name, column)| Field::new(name, column.data_type().clone(), true));
-        let schema = Arc::new(Schema::new(Vec::from_iter(fields)));
-        let expr = create_physical_expr(
-            &self.expr,
-            &DFSchema::try_from(schema.clone())?,
-            &ExecutionProps::new(),
-            &PhysicalPlanningContext::default(),
-        )?;
-        let rows = RecordBatch::try_new(schema, columns)?;
-        expr.evaluate(&rows)?.into_array(rows.num_rows())
-    }
+/// Computes a bound expression over columns with these names.
+pub(super) fn evaluate(
+    expr: &Expr,
+    names: impl IntoIterator<Item = impl Into<String>>,
+    columns: Vec<ArrayRef>,
+) -> Result<ArrayRef> {
+    let fields = zip(names, &columns)
+        .map(|(name, column)| Field::new(name, column.data_type().clone(), true));
+    let schema = Arc::new(Schema::new(Vec::from_iter(fields)));
+    let expr = create_physical_expr(
+        expr,
+        &DFSchema::try_from(schema.clone())?,
+        &ExecutionProps::new(),
+        &PhysicalPlanningContext::default(),
+    )?;
+    let rows = RecordBatch::try_new(schema, columns)?;
+    expr.evaluate(&rows)?.into_array(rows.num_rows())
 }
 
 impl ScalarUDFImpl for EachElement {
@@ -125,7 +131,7 @@ impl ScalarUDFImpl for EachElement {
 }
 
 impl Portable {
-    fn of(expr: &Expr) -> Option<Self> {
+    pub(super) fn of(expr: &Expr) -> Option<Self> {
         let boxed = |expr: &Expr| Self::of(expr).map(Box::new);
         Some(match expr {
             Expr::Column(column) => Self::Column(column.name.clone()),
@@ -148,7 +154,7 @@ impl Portable {
         })
     }
 
-    fn into_expr(self) -> Option<Expr> {
+    pub(super) fn into_expr(self) -> Option<Expr> {
         Some(match self {
             Self::Column(name) => logical::ident(name),
             Self::Literal(text, layout) => logical::lit(

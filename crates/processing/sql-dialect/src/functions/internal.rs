@@ -7,6 +7,7 @@ use super::json_lookup::Lookup;
 use super::json_members::JsonMembers;
 use super::kernel::{Kernel, KernelCall};
 use super::marked;
+use super::steps::{self, Steps};
 use crate::opaque_filters::OPAQUE;
 use datafusion::logical_expr::ScalarUDF;
 
@@ -49,6 +50,7 @@ pub fn function_parameters(function: &ScalarUDF) -> Vec<String> {
     formula
         .or_else(|| function.downcast_ref().map(KernelCall::parameters))
         .or_else(|| function.downcast_ref().map(EachElement::parameters))
+        .or_else(|| function.downcast_ref().map(Steps::parameters))
         .or_else(|| {
             function
                 .downcast_ref::<JsonMembers>()
@@ -69,6 +71,7 @@ pub fn internal_function(name: &str, parameters: &[String]) -> Option<ScalarUDF>
         marked::NAME => marked::Marked.into(),
         "opaque" => ScalarUDF::clone(&OPAQUE),
         each_element::NAME => EachElement::from_parameters(parameters)?.into(),
+        steps::NAME => Steps::from_parameters(parameters)?.into(),
         _ => return Lookup::named(name),
     })
 }

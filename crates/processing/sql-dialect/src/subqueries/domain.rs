@@ -8,11 +8,14 @@
 use super::derived::{is_volatile, takes_order};
 use super::functions::row_id;
 use super::{keeping_names, refuse};
+use crate::Semantics;
 use crate::opaque_filters::OPAQUE;
 use arrow::datatypes::DataType;
 use datafusion::common::alias::AliasGenerator;
+use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, DFSchema, JoinType, Result};
+use datafusion::functions::crypto::expr_fn::sha256;
 use datafusion::functions_nested::expr_fn::{array_length, range};
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::utils::{conjunction, find_out_reference_exprs};
@@ -23,6 +26,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::optimizer::simplify_expressions::SimplifyExpressions;
 use datafusion::optimizer::{OptimizerContext, OptimizerRule};
+use millstream_upgrade::Meaning;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -30,7 +34,29 @@ pub(super) struct Domain<'a> {
     pub(super) outer: &'a LogicalPlan,
     /// Columns of `outer` that the subquery uses.
     pub(super) columns: Vec<Column>,
-    pub(super) names: &'a AliasGenerator,
+    pub(super) names: &'a Names,
+    /// Set if the id is a digest of the values, and no operator groups by those. Unnest would
+    /// otherwise give each element of a record a copy of it.
+    pub(super) has_digest: bool,
+}
+
+/// Names the new columns of a plan, and the rows of its domains.
+pub(super) struct Names {
+    aliases: AliasGenerator,
+    pub(super) allow_digests: bool,
+}
+
+impl Names {
+    pub(super) fn new(options: &ConfigOptions) -> Self {
+        Self {
+            aliases: AliasGenerator::new(),
+            allow_digests: Semantics::meaning_of(options) >= Meaning::SHARED_PLANS,
+        }
+    }
+
+    pub(super) fn next(&self, prefix: &str) -> String {
+        self.aliases.next(prefix)
+    }
 }
 
 /// Rows of a part of a subquery for all rows of the domain.
@@ -46,7 +72,8 @@ pub(super) struct Rows {
 impl Domain<'_> {
     /// Returns the id of the domain's row that belongs to a row of `outer`.
     pub(super) fn id(&self) -> Expr {
-        row_id(self.columns.iter().cloned().map(Expr::Column).collect())
+        let id = row_id(self.columns.iter().cloned().map(Expr::Column).collect());
+        if self.has_digest { sha256(id) } else { id }
     }
 
     /// Computes `plan` for each row of the domain, with its order if `needs_order` is set.
@@ -75,8 +102,14 @@ impl Domain<'_> {
         let rows = self.rows(&node.input, node.aggr_expr.iter().any(takes_order))?;
         let mut groups = self.expressions(&LogicalPlan::Aggregate(node.clone()), &rows)?;
         let calls = groups.split_off(node.group_expr.len());
-        groups.extend(rows.keys.clone());
+        let count = if self.has_digest { 1 } else { usize::MAX };
+        groups.extend(rows.keys.iter().take(count).cloned());
         let grouped = Builder::from(rows.plan).aggregate(groups, calls)?.build()?;
+        if self.has_digest && !node.group_expr.is_empty() {
+            let all = self.values()?;
+            let on = all.keys[0].clone().eq(rows.keys[0].clone());
+            return all.then(|all| all.join_on(grouped, JoinType::Inner, [on]));
+        }
         let (Some(id), []) = (rows.keys.first(), &node.group_expr[..]) else {
             return Ok(Rows::new(grouped, rows.keys));
         };
@@ -129,6 +162,10 @@ impl Domain<'_> {
             }
             LogicalPlan::Sort(node) if node.fetch.is_none() => self.sorted(&node.input, &node.expr),
             LogicalPlan::Limit(node) => self.limit(node),
+            LogicalPlan::Distinct(Distinct::All(input)) if self.has_digest => {
+                let keys = columns(input.schema());
+                self.aggregate(&Aggregate::try_new(input.clone(), keys, Vec::new())?)
+            }
             LogicalPlan::Distinct(Distinct::All(input)) => {
                 let rows = self.rows(input, false)?;
                 let rows = Rows::new(rows.plan, rows.keys).select(columns(input.schema()))?;

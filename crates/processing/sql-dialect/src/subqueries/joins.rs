@@ -3,12 +3,11 @@
 //! out are constants.
 
 use super::direct::{is_direct, is_direct_join, is_total};
-use super::domain::{Domain, columns, lateral_columns, project, references};
+use super::domain::{Domain, Names, columns, lateral_columns, project, references};
 use super::functions::{packed, single_value};
 use super::shared::repeatable;
 use super::{has_expression, has_part, is_array, is_test, keeping_names, subquery_of};
 use crate::statement::unsupported;
-use datafusion::common::alias::AliasGenerator;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, JoinType, Result, ScalarValue};
@@ -30,8 +29,8 @@ impl AnalyzerRule for SubqueryJoins {
         "subquery_joins"
     }
 
-    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        let names = AliasGenerator::new();
+    fn analyze(&self, plan: LogicalPlan, options: &ConfigOptions) -> Result<LogicalPlan> {
+        let names = Names::new(options);
         let mut is_changed = false;
         let rewritten = plan.transform_up_with_subqueries(|node| {
             let node = if is_changed { with_nulls(node)? } else { node };
@@ -82,7 +81,7 @@ fn with_nulls(mut node: LogicalPlan) -> Result<LogicalPlan> {
     node.recompute_schema()
 }
 
-fn rewrite(node: LogicalPlan, names: &AliasGenerator) -> Result<Transformed<LogicalPlan>> {
+fn rewrite(node: LogicalPlan, names: &Names) -> Result<Transformed<LogicalPlan>> {
     let has_subquery = has_expression(&node, |expr| needs_join(expr, &node));
     let joined = match &node {
         LogicalPlan::Join(join) if has_subquery => in_join_condition(join.clone(), names)?,
@@ -137,21 +136,25 @@ fn is_correlated(expr: &Expr) -> bool {
     subquery_of(expr).is_some_and(|one| !references(&one.subquery).is_empty())
 }
 
-fn domain<'a>(
-    outer: &'a LogicalPlan,
-    subquery: &LogicalPlan,
-    names: &'a AliasGenerator,
-) -> Domain<'a> {
+fn domain<'a>(outer: &'a LogicalPlan, subquery: &LogicalPlan, names: &'a Names) -> Domain<'a> {
     let mut columns = Vec::from_iter(references(subquery));
     columns.retain(|column| outer.schema().has_column(column));
+    let is_wide = |column: &Column| {
+        let field = outer.schema().qualified_field_from_column(column);
+        field.is_ok_and(|(_, it)| !it.data_type().is_primitive())
+    };
+    let unnests = subquery.exists(|node| Ok(matches!(node, LogicalPlan::Unnest(_))));
     Domain {
+        has_digest: names.allow_digests
+            && columns.iter().any(is_wide)
+            && matches!(unnests, Ok(true)),
         outer,
         columns,
         names,
     }
 }
 
-fn lateral(mut join: Join, names: &AliasGenerator) -> Result<LogicalPlan> {
+fn lateral(mut join: Join, names: &Names) -> Result<LogicalPlan> {
     if !matches!(join.join_type, JoinType::Inner | JoinType::Left) {
         return Err(unsupported("LATERAL in a right or full join", "use LEFT JOIN").into());
     }
@@ -166,7 +169,7 @@ fn lateral(mut join: Join, names: &AliasGenerator) -> Result<LogicalPlan> {
 }
 
 /// Moves the condition into a filter: above an inner join, or into the right side of a left join.
-fn in_join_condition(mut join: Join, names: &AliasGenerator) -> Result<LogicalPlan> {
+fn in_join_condition(mut join: Join, names: &Names) -> Result<LogicalPlan> {
     let condition = join.filter.replace(lit(true)).unwrap_or_else(|| lit(true));
     match join.join_type {
         JoinType::Inner => {
@@ -187,7 +190,7 @@ fn in_join_condition(mut join: Join, names: &AliasGenerator) -> Result<LogicalPl
     }
 }
 
-fn in_expressions(node: LogicalPlan, names: &AliasGenerator) -> Result<LogicalPlan> {
+fn in_expressions(node: LogicalPlan, names: &Names) -> Result<LogicalPlan> {
     let outer = repeatable(input_of(&node)?)?;
     let mut input = Input {
         joined: outer.clone(),
@@ -232,7 +235,7 @@ struct Input<'a> {
     outer: LogicalPlan,
     /// `outer` with the results of the subqueries so far.
     joined: LogicalPlan,
-    names: &'a AliasGenerator,
+    names: &'a Names,
 }
 
 impl Input<'_> {

@@ -543,7 +543,11 @@ async fn start(
     context: &Arc<Context>,
 ) -> Result<SendableRecordBatchStream, Error> {
     let plan = context
-        .plan(&state, parse_query(sql)?, crate::Purpose::Read)
+        .plan(
+            &state,
+            parse_query(sql, context.semantics.meaning)?,
+            crate::Purpose::Read,
+        )
         .await
         .map_err(|error| context.explain(error))?;
     execute_plan(state, context, plan, crate::Purpose::Read)

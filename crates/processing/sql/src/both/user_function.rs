@@ -204,7 +204,10 @@ impl FunctionScope {
             if seen.insert(name.clone())
                 && let Some(function) = self.bind(state, &name)?
             {
-                let query = function.query().map(parse_query).transpose()?;
+                let query = match &function.code {
+                    Code::Sql(body) => Some(parse_query(&body.text, body.meaning)?),
+                    Code::Function(_) | Code::Javascript(_) => None,
+                };
                 open.extend(query.iter().flat_map(syntax::called_names));
                 functions.push((function, query));
             }
@@ -252,7 +255,10 @@ impl FunctionScope {
         }
         let null = |(_, sql_type): &(String, String)| format!("NULL::{sql_type}");
         let nulls = Vec::from_iter(function.arguments.iter().map(null)).join(", ");
-        let call = parse_query(&format!("SELECT {}({nulls})", quoted(name)))?;
+        let call = parse_query(
+            &format!("SELECT {}({nulls})", quoted(name)),
+            millstream_upgrade::Meaning::CURRENT,
+        )?;
         self.bound.lock().insert(name.clone(), function);
         Box::pin(self.plan(state, call, None)).await.map(drop)
     }

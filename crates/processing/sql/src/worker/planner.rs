@@ -92,7 +92,7 @@ impl Planner {
         let mut inner = self.clone();
         inner.views.push(name.to_owned());
         inner.meaning = meaning;
-        let mut statement = parse_query(query)?;
+        let mut statement = parse_query(query, meaning)?;
         standard_sql(&mut statement)
             .map(|sql| parameters::bind(sql, &[], false))
             .transpose()?;
@@ -179,7 +179,7 @@ impl Planner {
         goal: &Goal,
     ) -> Result<Planned, DataFusionError> {
         let show_query = show::query(&request.sql, &self.context).await?;
-        let mut statement = parse_query(show_query.as_ref().unwrap_or(&request.sql))?;
+        let mut statement = parse_query(show_query.as_ref().unwrap_or(&request.sql), self.meaning)?;
         if matches!(request.purpose, Purpose::NewTable) {
             name_columns(state, &mut statement).await?;
         }

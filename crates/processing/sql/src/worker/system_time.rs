@@ -51,7 +51,10 @@ async fn value(
     time: Expr,
     parameters: &mut BTreeMap<String, Field>,
 ) -> Result<TimestampMs> {
-    let mut query = parse_query("SELECT CAST(NULL AS timestamptz)")?;
+    let mut query = parse_query(
+        "SELECT CAST(NULL AS timestamptz)",
+        millstream_upgrade::Meaning::CURRENT,
+    )?;
     if let Statement::Statement(sql) = &mut query {
         let ControlFlow::Continue(()) = walk_expressions_mut(sql, |part| {
             if matches!(part, Expr::Value(_)) {

@@ -119,7 +119,8 @@ impl Engine {
 }
 
 fn names(state: &SessionState, query: &str) -> Result<QueryNames, Error> {
-    let statement = parse_continuous_query(query)?;
+    // The query can be a stored one, to which newer limits do not apply.
+    let statement = parse_continuous_query(query, millstream_upgrade::Meaning::FIRST)?;
     let mut named = Tables::default();
     if let Statement::Statement(sql) = &statement {
         let ControlFlow::Continue(()) = walk(&**sql, &mut named);

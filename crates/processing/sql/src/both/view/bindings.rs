@@ -72,10 +72,10 @@ pub(crate) fn plan_views<'a>(
                 );
                 return Err(DataFusionError::from(Error::Invalid { reason }));
             }
-            let mut inner = parse_continuous_query(&query)?;
-            plan_views(state, &inner, context, depth + 1).await?;
             let meaning = context.bindings.meanings.lock().get(name).copied();
             let meaning = meaning.unwrap_or(context.semantics.meaning);
+            let mut inner = parse_continuous_query(&query, meaning)?;
+            plan_views(state, &inner, context, depth + 1).await?;
             let mut own = Box::new(state.clone());
             Catalog(context.clone(), meaning).install(&mut own);
             let state = own.as_ref();

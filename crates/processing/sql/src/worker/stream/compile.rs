@@ -29,8 +29,8 @@ use millstream_dataflow::{Unnest, with_marks};
 use millstream_schema::layout::{Layout, TIMESTAMP};
 use millstream_schema::{Encoder, SchemaType, keyword};
 use millstream_sql_dialect::{
-    CHANGES_SUFFIX, LATEST_SUFFIX, guard_condition, guard_expression, is_encoded, name_columns,
-    parse_continuous_query, resolve_names, typed_column, unsupported,
+    CHANGES_SUFFIX, LATEST_SUFFIX, compute_early, guard_condition, guard_expression, is_encoded,
+    name_columns, parse_continuous_query, resolve_names, typed_column, unsupported,
 };
 use millstream_upgrade::Meaning;
 use std::any::Any;
@@ -249,7 +249,7 @@ pub(crate) async fn logical(
         .bindings
         .is_continuous
         .store(true, Ordering::Relaxed);
-    let mut statement = parse_continuous_query(query)?;
+    let mut statement = parse_continuous_query(query, context.semantics.meaning)?;
     if !matches!(&statement, Statement::Statement(sql) if matches!(sql.as_ref(), Sql::Query(_))) {
         return Err(unsupported(
             if is_view {
@@ -308,6 +308,7 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
     let result = plan.schema();
     let plan = state
         .optimize(plan)
+        .and_then(|optimized| compute_early(state, optimized, false))
         .map_err(|error| context.explain(error))?;
     let mut chain = Chain {
         state,
