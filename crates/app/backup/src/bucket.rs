@@ -9,6 +9,7 @@ use millstream_runtime::{Backoff, Runtime};
 use millstream_task::Error;
 use millstream_tier::{Error as TierError, StoreError, Tier};
 use millstream_types::BucketOwner;
+use millstream_types::internal_topics::is_internal;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -40,7 +41,7 @@ pub struct Config {
 /// clients can write.
 ///
 /// # Errors
-/// The bucket has an older or a newer format. The quorum has stopped, or can't write.
+/// The bucket has a newer format. The quorum has stopped, or can't write.
 pub async fn open_bucket(
     runtime: &Runtime,
     quorum: &Quorum,
@@ -48,15 +49,22 @@ pub async fn open_bucket(
     config: Config,
 ) -> Result<(), Error> {
     let bucket = loop {
-        if let Some(bucket) = quorum.image().bucket() {
+        let image = quorum.image();
+        if let Some(bucket) = image.bucket() {
             break bucket;
+        }
+        let mut owner = BucketOwner(Uuid::from_u128(runtime.random.next_u128()));
+        // Only the first releases have topics before this check. Their checkpoints name the cluster.
+        if image.topics().any(|topic| !is_internal(&topic.name)) {
+            owner = BucketOwner(quorum.cluster_id().0);
+            tier.set_owner(owner);
         }
         let (found, _) = inspect(runtime, tier, FIRST_CHECK_TIMEOUT).await?;
         if matches!(found, Finding::Nothing) {
-            refuse_other_formats(runtime, tier).await?;
+            refuse_newer_topics(runtime, tier).await?;
         }
         let open = Change::Open {
-            owner: BucketOwner(Uuid::from_u128(runtime.random.next_u128())),
+            owner,
             found,
             wants_backup: config.wants_backup,
         };
@@ -155,19 +163,19 @@ async fn change(quorum: &Quorum, request: Change) -> Result<(), QuorumError> {
     quorum.ask(request).await
 }
 
-/// Fails if offloaded topics have another format. No other fault of the store prevents a start.
-async fn refuse_other_formats(runtime: &Runtime, tier: &Tier) -> Result<(), Error> {
+/// Fails if offloaded topics have a newer format. No other fault of the store prevents a start.
+async fn refuse_newer_topics(runtime: &Runtime, tier: &Tier) -> Result<(), Error> {
     tokio::select! {
         biased;
         checked = tier.check_format() => match checked {
-            Err(error @ (TierError::OlderFormat { .. } | TierError::NewerFormat { .. })) => Err(tier_error(error)),
+            Err(error @ TierError::NewerFormat { .. }) => Err(tier_error(error)),
             _ => Ok(()),
         },
         () = runtime.clock.sleep(FIRST_CHECK_TIMEOUT) => Ok(()),
     }
 }
 
-/// Returns the finding, and the error that has led to it. Fails if the bucket has another format.
+/// Returns the finding, and the error that has led to it. Fails if the bucket has a newer format.
 async fn inspect(
     runtime: &Runtime,
     tier: &Tier,
@@ -188,9 +196,7 @@ async fn inspect(
         Err(error @ TierError::Store(StoreError::Request { .. })) => {
             (Finding::Unreachable, Some(error.to_string()))
         }
-        Err(error @ (TierError::OlderFormat { .. } | TierError::NewerFormat { .. })) => {
-            return Err(tier_error(error));
-        }
+        Err(error @ TierError::NewerFormat { .. }) => return Err(tier_error(error)),
         Err(error) => (Finding::Damaged, Some(error.to_string())),
     })
 }

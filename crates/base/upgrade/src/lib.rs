@@ -5,6 +5,7 @@
 //! once it is on `main`. Readers apply the steps, so no file is rewritten at a start, and a crash has
 //! nothing to damage. `docs/internals/add-an-upgrade-step.md` says how to add one.
 
+pub mod bucket;
 mod meaning;
 pub mod metadata;
 pub mod spec;

@@ -98,7 +98,7 @@ impl Tier {
         copy.epochs = log.epochs().iter().collect();
         copy.epochs.retain(|(_, first)| *first < end);
         let manifest = match previous {
-            Some(object) if before.as_ref() == Some(&copy) => object.clone(),
+            Some(object) if before.as_ref() == Some(&copy) && !object.is_flat() => object.clone(),
             _ => shared.put_copy(&partition, &copy).await?,
         };
         // A newer leader may have listed the copies before this one existed, and deleted segments.

@@ -10,7 +10,7 @@ use crate::tier::Tier;
 use bytes::Bytes;
 use millstream_store::Created;
 use millstream_types::{BucketOwner, TimestampMs, TopicId};
-use millstream_upgrade::{LEVEL_OF_0_4, LEVEL_SUPPORTED};
+use millstream_upgrade::{LEVEL_OF_0_4, LEVEL_SUPPORTED, metadata};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -100,14 +100,18 @@ impl Tier {
         Ok(numbers)
     }
 
-    /// Reads a checkpoint.
+    /// Reads a checkpoint. Records of a release before 0.4 get the form of 0.4.
     ///
     /// # Errors
     /// Errors of the store; [`Error::Corrupt`] and [`Error::NewerFormat`].
     pub async fn checkpoint(&self, number: u64) -> Result<Checkpoint, Error> {
         let object = layout::numbered(&self.checkpoints(), number);
         let content = self.0.store.get(&object).await?;
-        manifest::decode_up_to(Checkpoint::FORMAT_MAX, object.as_ref(), &content)
+        let mut checkpoint: Checkpoint =
+            manifest::decode_up_to(Checkpoint::FORMAT_MAX, object.as_ref(), &content)?;
+        let format = metadata::format_in_bucket(checkpoint.format);
+        metadata::convert(format, &mut checkpoint.records);
+        Ok(checkpoint)
     }
 
     /// Reads the newest checkpoint that is not damaged.

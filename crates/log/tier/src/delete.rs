@@ -79,7 +79,7 @@ impl Turn<'_> {
                 || schedule.pinned_until.is_some_and(|until| until <= now)
         };
         if is_due {
-            outcome.has_more |= self.delete_to_floor(manifest.log_start).await?;
+            outcome.has_more |= self.delete_to_floor(&manifest).await?;
         }
         if self.partition.schedule.lock().next_sweep <= now {
             self.sweep(self.shared.config.garbage_age).await?;
@@ -88,7 +88,8 @@ impl Turn<'_> {
     }
 
     /// Returns whether more objects wait.
-    async fn delete_to_floor(&self, log_start: Offset) -> Result<bool, Error> {
+    async fn delete_to_floor(&self, manifest: &Manifest) -> Result<bool, Error> {
+        let log_start = manifest.log_start;
         let store = &self.shared.store;
         let backup = self.list_backup().await?;
         let (copies, mut expired): (Vec<_>, Vec<_>) = backup.into_iter().partition(layout::is_copy);
@@ -103,6 +104,11 @@ impl Turn<'_> {
         // A restored partition has segments in the backup's folder too.
         expired.extend(listed.into_iter().map(|object| object.location));
         expired.retain(|object| Name::of(object).is_some_and(|name| name.end <= floor));
+        Box::pin(
+            self.shared
+                .spare_flat(&self.partition, manifest, &copies, &mut expired),
+        )
+        .await?;
         if !expired.is_empty() && !self.still_leads().await {
             return Ok(false);
         }

@@ -2,6 +2,7 @@
 //! entries of the next lower level. The entry of a page sums up all segments below it, so that a
 //! search can skip the page without reading it.
 
+use crate::flat::Flat;
 use crate::layout::{self, Kind, Name};
 use millstream_types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -52,6 +53,9 @@ pub struct Entry {
     /// Set if a segment has the producer snapshot at its end.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_snapshot: bool,
+    /// Set for a segment of a release before 0.3. `index_bytes` is then the size of its `.chunks`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub flat: Option<Flat>,
 }
 
 impl Entry {
@@ -80,9 +84,10 @@ impl Entry {
     }
 
     pub(crate) fn name(&self) -> Name {
+        let flat_end = self.flat.map(|_| self.base);
         Name {
             base: self.base,
-            end: self.name_end.unwrap_or(self.end),
+            end: flat_end.or(self.name_end).unwrap_or(self.end),
             id: self.id,
         }
     }
@@ -100,8 +105,24 @@ impl Entry {
     pub(crate) fn objects(&self) -> Vec<(Kind, u64)> {
         if self.is_page() {
             vec![(Kind::Page, self.index_bytes)]
+        } else if let Some(flat) = self.flat {
+            let mut objects = vec![(Kind::Log, self.bytes), (Kind::Chunks, self.index_bytes)];
+            objects.extend(
+                self.aborts_from
+                    .and(Some((Kind::TxnIndex, flat.aborts_bytes))),
+            );
+            objects
         } else {
             vec![(Kind::Log, self.bytes), (Kind::Meta, self.index_bytes)]
+        }
+    }
+
+    /// CRC-32C of one of its objects, unless that has its own.
+    pub(crate) fn crc32c_of(&self, kind: Kind) -> Option<u32> {
+        match kind {
+            Kind::Log | Kind::Page => Some(self.crc32c),
+            Kind::TxnIndex => self.flat.map(|flat| flat.aborts_crc32c),
+            Kind::Meta | Kind::Chunks | Kind::Snapshot | Kind::Copy => None,
         }
     }
 

@@ -75,15 +75,6 @@ pub enum Error {
         /// Newest supported format version.
         known: u32,
     },
-    /// An older version wrote the object.
-    #[error(
-        "object {object} has format {found}, but the oldest that this binary reads is format {known}, that of Millstream 0.4 (0.3 wrote format 4, and earlier releases format 2). Run the older release on this bucket, and this one with another tier.url; copy the topics and offsets with `millstream link create`, and the rest with `millstream export` and `millstream apply`; see docs/operating/upgrade.md"
-    )]
-    OlderFormat {
-        object: String,
-        found: u32,
-        known: u32,
-    },
     /// A newer leader has written manifests.
     #[error(
         "{partition}: a leader of epoch {theirs} writes its manifests; this one, of epoch {ours}, stops; if this lasts after `cluster recover-quorum`, run `millstream tier offload TOPIC --accept-loss`"
@@ -155,9 +146,7 @@ impl Error {
             | Self::Incomplete { .. }
             | Self::Corrupt { .. }
             | Self::Diverged { .. } => ErrorKind::Corrupt,
-            Self::OlderFormat { .. } | Self::NotShared { .. } | Self::Settings { .. } => {
-                ErrorKind::Invalid
-            }
+            Self::NotShared { .. } | Self::Settings { .. } => ErrorKind::Invalid,
             Self::Foreign { .. } => ErrorKind::Conflict,
             Self::Fenced { .. } => ErrorKind::Fenced,
             Self::Source { kind, .. } => *kind,

@@ -36,8 +36,16 @@ impl Shared {
         partition: &Partition,
         segment: &Entry,
     ) -> Result<Arc<Meta>, Error> {
-        let decode = |object: &str, content| Meta::decode(object, content).map(Arc::new);
-        let read = || self.read_object(partition, segment, Kind::Meta, decode);
+        let read = || async {
+            let meta = match segment.flat {
+                Some(_) => Box::pin(self.flat_meta(partition, segment)).await,
+                None => {
+                    self.read_object(partition, segment, Kind::Meta, Meta::decode)
+                        .await
+                }
+            };
+            meta.map(Arc::new)
+        };
         self.index(segment)
             .meta
             .get_or_try_init(read)
@@ -83,8 +91,8 @@ impl Shared {
         let read = twice_if_damaged(|| async {
             let _permit = self.reads.acquire().await;
             let content = self.store.get(&path).await?;
-            // A `.meta` has its own CRC.
-            if kind != Kind::Meta && crc32c(&[&content]) != entry.crc32c {
+            let expected = entry.crc32c_of(kind);
+            if expected.is_some_and(|expected| crc32c(&[&content]) != expected) {
                 return Err(Error::corrupt(&path, "its CRC is not the manifest's"));
             }
             decode(path.as_ref(), content)
@@ -157,7 +165,8 @@ impl Shared {
         let mut indexes = self.indexes.lock();
         indexes.get(&entry.id).unwrap_or_else(|| {
             let index = Arc::<Index>::default();
-            indexes.insert(entry.id, index.clone(), entry.index_bytes + OVERHEAD_BYTES);
+            let bytes = entry.index_bytes + entry.flat.map_or(0, |flat| flat.aborts_bytes);
+            indexes.insert(entry.id, index.clone(), bytes + OVERHEAD_BYTES);
             index
         })
     }

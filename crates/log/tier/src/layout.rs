@@ -13,6 +13,10 @@ pub enum Kind {
     Page,
     /// Root of a copy for a checkpoint.
     Copy,
+    /// The other objects of a flat segment that are still read.
+    Chunks,
+    TxnIndex,
+    Snapshot,
 }
 
 impl Kind {
@@ -22,12 +26,18 @@ impl Kind {
             Self::Meta => "meta",
             Self::Page => "page",
             Self::Copy => "json",
+            Self::Chunks => "chunks",
+            Self::TxnIndex => "txnindex",
+            Self::Snapshot => "snapshot",
         }
     }
 }
 
 /// The name `<end>-<base>-<id>` of a segment, page or copy. The end comes first, so that a listing
 /// begins with the objects that expire first. The base leads to the entry in the tree.
+///
+/// A flat segment is named `<base>-<id>`, so its `end` here is its base. A flat copy is named
+/// `<end>-<id>`, so its `base` here is 0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
     pub base: Offset,
@@ -38,11 +48,14 @@ pub struct Name {
 impl Name {
     pub fn of(object: &Path) -> Option<Self> {
         let mut parts = object.filename()?.split(['-', '.']);
-        Some(Self {
-            end: Offset(parts.next()?.parse().ok()?),
-            base: Offset(parts.next()?.parse().ok()?),
-            id: parts.next()?.parse().ok()?,
-        })
+        let end = Offset(parts.next()?.parse().ok()?);
+        let base = match (is_flat(object), is_copy(object)) {
+            (true, true) => Offset::ZERO,
+            (true, false) => end,
+            (false, _) => Offset(parts.next()?.parse().ok()?),
+        };
+        let id = parts.next()?.parse().ok()?;
+        Some(Self { base, end, id })
     }
 
     pub fn all<'a>(objects: impl IntoIterator<Item = &'a Path>) -> BTreeSet<Self> {
@@ -58,6 +71,9 @@ impl Name {
     pub fn object(&self, folder: &str, kind: Kind) -> String {
         let id = self.id.simple();
         let extension = kind.extension();
+        if self.base == self.end && kind != Kind::Copy {
+            return format!("{folder}/{:020}-{id}.{extension}", self.base.0);
+        }
         format!(
             "{folder}/{:020}-{}-{id}.{extension}",
             self.end.0, self.base.0
@@ -95,6 +111,12 @@ pub fn checkpoints(prefix: &Path) -> Path {
 /// Returns whether an object in the backup's folder is the root of a copy.
 pub fn is_copy(object: &Path) -> bool {
     object.extension() == Some(Kind::Copy.extension())
+}
+
+/// Returns whether an object has the name of a flat segment or copy.
+pub fn is_flat(object: &Path) -> bool {
+    let stem = object.filename().and_then(|name| name.split('.').next());
+    stem.is_some_and(|stem| stem.split('-').count() == 2)
 }
 
 /// Prefix of all topics with that name.
@@ -148,6 +170,17 @@ pub fn topic_id_of(folder: &Path) -> Option<TopicId> {
 mod tests {
     use super::*;
     use millstream_types::PartitionIndex;
+
+    #[test]
+    fn flat_names_do_not_promise_an_end_or_a_log_start() {
+        let stem = "00000000000000000007-00000000000000000000000000000002";
+        let name = |object: String| Name::of(&Path::from(object)).unwrap();
+        let segment = name(format!("segments/{stem}.timeindex"));
+        assert_eq!(segment.base..segment.end, Offset(7)..Offset(7));
+        let chunks = segment.object(SEGMENTS, Kind::Chunks);
+        assert_eq!(chunks, format!("segments/{stem}.chunks"));
+        assert_eq!(name(format!("backup/{stem}.json")).base, Offset::ZERO);
+    }
 
     #[test]
     fn object_names_match_the_documented_layout() {

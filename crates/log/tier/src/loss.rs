@@ -266,7 +266,7 @@ impl Shared {
         sizes: &Sizes,
     ) -> Result<(), Error> {
         for (kind, expected) in entry.objects() {
-            if kind == Kind::Meta && !self.needs_meta(entry) {
+            if matches!(kind, Kind::Meta | Kind::Chunks) && !self.needs_meta(entry) {
                 continue;
             }
             let path = self.object_path(partition, &entry.object(kind));

@@ -15,8 +15,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Format of manifests, and the oldest format of checkpoints that this code reads. See
-/// [`crate::Checkpoint::format_at`] for the later ones.
+/// Format of manifests, and of the checkpoints of 0.4. See [`crate::Checkpoint::format_at`] for the
+/// later ones, and [`millstream_upgrade::bucket`] for the earlier ones.
 pub const FORMAT: u32 = 5;
 /// Start of a manifest whose first field is the CRC-32C of everything after the field's comma.
 const CRC_FIELD: &str = "{\"crc32c\": ";
@@ -28,6 +28,15 @@ pub struct Object {
     pub bytes: u64,
     /// CRC-32C of the whole object.
     pub crc32c: u32,
+}
+
+impl Object {
+    /// Returns whether it is a copy of a release before 0.3. Its name lacks its log start, so no
+    /// segment of the partition is deleted while it exists.
+    #[must_use]
+    pub fn is_flat(&self) -> bool {
+        crate::layout::is_flat(&self.name.as_str().into())
+    }
 }
 
 /// The segments above the log start and outside of holes. With this summary, the status and an idle
@@ -281,7 +290,7 @@ fn decode<T: serde::de::DeserializeOwned>(object: &str, content: &[u8]) -> Resul
     decode_up_to(FORMAT, object, content)
 }
 
-/// Decodes an object whose format is between [`FORMAT`] and `newest`.
+/// Decodes an object whose format is at most `newest`.
 pub(crate) fn decode_up_to<T: serde::de::DeserializeOwned>(
     newest: u32,
     object: &str,
@@ -305,15 +314,16 @@ pub(crate) fn decode_up_to<T: serde::de::DeserializeOwned>(
             known: newest,
         });
     }
-    if version.format < FORMAT {
-        return Err(Error::OlderFormat {
-            object: object.to_owned(),
-            found: version.format,
-            known: FORMAT,
-        });
+    // The first objects of format 1 had none.
+    if fits_crc.is_none() && version.format != 1 {
+        return Err(Error::corrupt(object, "it has no CRC"));
     }
-    fits_crc.ok_or_else(|| Error::corrupt(object, "it has no CRC"))?;
-    serde_json::from_slice(content).map_err(|error| Error::corrupt(object, error.to_string()))
+    let decoded = if version.format < FORMAT {
+        millstream_upgrade::bucket::object(content).and_then(serde_json::from_value)
+    } else {
+        serde_json::from_slice(content)
+    };
+    decoded.map_err(|error| Error::corrupt(object, error.to_string()))
 }
 
 #[cfg(test)]
@@ -373,12 +383,9 @@ mod tests {
     }
 
     #[test]
-    fn an_older_format_is_refused() {
+    fn an_older_format_without_its_fields_is_corrupt() {
         let error = Manifest::decode("m/42.json", br#"{"format": 1}"#).unwrap_err();
-        assert!(
-            matches!(error, Error::OlderFormat { found: 1, .. }),
-            "{error}"
-        );
+        assert!(matches!(error, Error::Corrupt { .. }), "{error}");
     }
 
     #[test]

@@ -209,7 +209,12 @@ impl Reader {
         while let Some(segment) = walk.find(aborts).await? {
             let meta = self.shared.meta(&self.partition, &segment).await?;
             let all = meta.aborted.iter().copied();
-            found.extend(all.filter(|txn| txn.last_offset < segment.end && has_records(txn)));
+            let mut all = all.filter(|txn| txn.last_offset < segment.end);
+            found.extend(all.clone().filter(has_records));
+            // The entries of flat segments can't end the search, so it ends by Kafka's rule.
+            if segment.flat.is_some() && all.any(|txn| txn.last_stable >= offsets.end) {
+                break;
+            }
         }
         Ok(found)
     }

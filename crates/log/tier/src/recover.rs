@@ -1,10 +1,11 @@
 //! Recovery of topics from the object store alone.
 
 use crate::error::Error;
-use crate::layout;
+use crate::layout::{self, Kind};
 use crate::manifest::{Manifest, TopicDescription, TopicManifest};
 use crate::state::Partition;
 use crate::tier::{Shared, Tier};
+use crate::transactions::OpenTransaction;
 use bytes::Bytes;
 use millstream_storage::Epochs;
 use millstream_types::{Offset, TopicId, TopicPartition};
@@ -167,10 +168,20 @@ impl Shared {
             if entry.is_page() {
                 walk.open(&entry).await?;
             } else if entry.end <= offsets.end {
-                let meta = self.meta(partition, &entry).await?;
-                return Ok(Some((entry.end, meta.snapshot.clone())));
+                let snapshot = if entry.flat.is_some() {
+                    let read =
+                        self.read_object(partition, &entry, Kind::Snapshot, checked_snapshot);
+                    read.await?
+                } else {
+                    self.meta(partition, &entry).await?.snapshot.clone()
+                };
+                return Ok(Some((entry.end, snapshot)));
             }
         }
         Ok(None)
     }
+}
+
+fn checked_snapshot(object: &str, content: Bytes) -> Result<Bytes, Error> {
+    OpenTransaction::in_snapshot(object, &content).map(|_| content)
 }

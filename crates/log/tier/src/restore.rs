@@ -66,22 +66,21 @@ impl Tier {
             .partitions
             .iter()
             .find(|one| one.cut.partition == id);
-        let manifest = match saved {
-            Some(saved) => Manifest {
+        let mut manifest = Manifest::empty(topic, id);
+        if let Some(saved) = saved {
+            let object = self.0.object_path(&partition, &saved.manifest.name);
+            manifest = Manifest {
                 leader_epoch: saved.cut.leader_epoch,
                 open: saved.cut.open.clone(),
-                ..self
-                    .0
-                    .copy(&self.0.object_path(&partition, &saved.manifest.name))
-                    .await?
-            },
-            None => Manifest::empty(topic, id),
-        };
-        Ok(Manifest {
-            leader_epoch: manifest.leader_epoch.max(remote.leader_epoch),
-            written: checkpoint.time,
-            ..manifest
-        })
+                ..self.0.copy(&object).await?
+            };
+        }
+        manifest.leader_epoch = manifest.leader_epoch.max(remote.leader_epoch);
+        manifest.written = checkpoint.time;
+        if saved.is_some_and(|saved| saved.cut.has_remote_storage && saved.manifest.is_flat()) {
+            Box::pin(self.0.complete_copy(&partition, &mut manifest, remote)).await?;
+        }
+        Ok(manifest)
     }
 
     /// Checks that the store has all objects of a manifest, without reading them.

@@ -229,7 +229,8 @@ impl Turn<'_> {
     /// back too. Returns false if the local log does not give objects that fit the entry.
     async fn upload_again(&self, segment: &Entry) -> Result<bool, Error> {
         let log = self.source.log();
-        if segment.is_page() || segment.name_end.is_some() || segment.base < log.local_start() {
+        let has_other_objects = segment.name_end.is_some() || segment.flat.is_some();
+        if segment.is_page() || has_other_objects || segment.base < log.local_start() {
             return Ok(false);
         }
         let closed = self.source.closed_segments().await?;

@@ -11,6 +11,8 @@ mod deleting;
 mod failing;
 #[path = "cold/faulty.rs"]
 mod faulty;
+#[path = "cold/flat.rs"]
+mod flat;
 #[path = "cold/harness.rs"]
 mod harness;
 #[path = "cold/losses.rs"]

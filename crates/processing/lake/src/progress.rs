@@ -36,8 +36,10 @@ pub struct Position {
     pub exact_from: Offset,
     /// Below this offset only the files count, because the log can have the records of erased rows,
     /// or lack records after a compaction.
+    #[serde(default)]
     pub erased_to: Offset,
     /// The table has lost no record from this offset on, other than by an erasure.
+    #[serde(default)]
     pub whole_from: Offset,
     /// Records that do not match the schema.
     pub bad_rows: u64,

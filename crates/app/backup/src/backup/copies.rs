@@ -172,7 +172,8 @@ async fn copy(
     mut saved: Option<SavedPartition>,
 ) -> (TopicPartition, Option<SavedPartition>, Result<(), Error>) {
     let steps = async {
-        while saved.as_ref().is_none_or(|saved| saved.cut != cut) {
+        let is_outdated = |saved: &SavedPartition| saved.cut != cut || saved.manifest.is_flat();
+        while saved.as_ref().is_none_or(is_outdated) {
             let call = CopyPartition {
                 attempt,
                 commit_timeout,

@@ -9,7 +9,7 @@ use millstream_metadata::restore::saved_records;
 use millstream_router::tier_error;
 use millstream_runtime::Backoff;
 use millstream_task::Error;
-use millstream_tier::{Checkpoint, SavedPartition, UnsavedTopic};
+use millstream_tier::{Checkpoint, FORMAT, SavedPartition, UnsavedTopic};
 use millstream_types::ErrorKind;
 use millstream_types::internal_topics::is_internal;
 use serde_json::{Value, json};
@@ -189,6 +189,8 @@ impl Writer {
     fn check_not_outdated(&self, image: &Image) -> Result<(), Error> {
         let backup = self.newest.as_ref().filter(|newest| newest.is_whole);
         match backup.zip(image.bucket()) {
+            // The first releases did not note the numbers of their checkpoints.
+            Some((newest, bucket)) if bucket.claimed == 0 && newest.format < FORMAT => Ok(()),
             Some((newest, bucket)) if bucket.predates(newest.number) => {
                 let message = format!(
                     "checkpoint {} in the bucket is newer than these nodes, which run on a copy of their data folders; run `millstream tier restore` on empty nodes to get it, give these nodes their own prefix in tier.url, or replace it with `millstream tier backup --start`",

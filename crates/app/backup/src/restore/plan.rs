@@ -12,11 +12,14 @@ use millstream_operations::{RestorePlan, RestoreRequest, RestoredTopic};
 use millstream_router::tier_error;
 use millstream_task::Error;
 use millstream_task::object::Registry;
-use millstream_tier::{Checkpoint, Error as TierError, Manifest, TopicDescription, UnsavedTopic};
+use millstream_tier::{
+    Checkpoint, Error as TierError, FORMAT, Manifest, TopicDescription, UnsavedTopic,
+};
 use millstream_types::internal_topics::TRANSACTIONS_TOPIC;
 use millstream_types::{
     ErrorKind, LAKE_ENABLE, LeaderEpoch, PartitionIndex, TimestampMs, TopicPartition,
 };
+use millstream_upgrade::LEVEL_OF_SHARED_PLANS;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -295,9 +298,11 @@ impl Backup {
             checkpoint = Some(chosen.map_err(tier_error)?);
         }
         let level = own.feature_level();
+        // The nodes of a lower level can't read what a restore takes over from a release before 0.4.
+        let is_too_old = |one: &Checkpoint| one.format < FORMAT && level < LEVEL_OF_SHARED_PLANS;
         if checkpoint
             .iter()
-            .any(|one| one.format > Checkpoint::format_at(level))
+            .any(|one| one.format > Checkpoint::format_at(level) || is_too_old(one))
         {
             return Err(refused(format!(
                 "the checkpoint needs a higher feature level than this cluster's level {level}; upgrade all nodes first"

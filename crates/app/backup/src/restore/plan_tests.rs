@@ -1,7 +1,6 @@
 //! Table tests of the decisions of a restore.
 
 use super::*;
-use millstream_tier::FORMAT;
 use millstream_types::{BucketOwner, TopicId};
 use serde_json::{Value, json};
 use uuid::Uuid;

@@ -383,18 +383,16 @@ pub fn check_bucket(
     let config = TierConfig::new(settings.data_dir.join("cold-cache"));
     Some(async move {
         let store = store.map_err(cold_storage_error)?;
-        // The check writes an object, which the bucket of another release must not get.
+        // The check writes an object, which the bucket of a newer release must not get.
         let tier = Tier::new(runtime, &Metrics::new(), store.clone(), config);
         let checked = match tier.is_owner().await {
             Ok(None) => tier.check_format().await,
             other => other.map(drop),
         };
         match checked {
-            Err(
-                error @ (TierError::OlderFormat { .. }
-                | TierError::NewerFormat { .. }
-                | TierError::Store(_)),
-            ) => Err(cold_storage_error(error)),
+            Err(error @ (TierError::NewerFormat { .. } | TierError::Store(_))) => {
+                Err(cold_storage_error(error))
+            }
             _ => store.check().await.map_err(cold_storage_error),
         }
     })
