@@ -2,6 +2,7 @@
 //! continue their work, and a release with other formats must refuse them. The script `upgrade.py`
 //! makes and checks their content.
 
+mod buckets;
 mod check;
 mod checks_on_produce;
 mod kills;
