@@ -41,7 +41,7 @@ pub use marks::is_repeat;
 pub use millstream_schema::Comparison;
 pub use outline::Part;
 pub(crate) use outline::hash;
-pub use row::{Row, Value};
+pub use row::{Row, RowLimit, Value};
 pub use schemas::Schemas;
 pub(crate) use schemas::registered_table;
 pub use scope::Scope;

@@ -3,7 +3,7 @@
 
 use crate::address::{Address, SslMode};
 use millstream_connect::OperatorError;
-use millstream_runtime::{Clock, Pause};
+use millstream_runtime::{Clock, MemorySize, Pause};
 use millstream_types::ErrorKind;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, DriverError, Error, IoError, ServerError};
@@ -52,6 +52,7 @@ pub struct Connection {
 pub struct Server {
     address: Arc<Address>,
     clock: Arc<dyn Clock>,
+    packet_bytes_max: usize,
 }
 
 impl Server {
@@ -61,7 +62,29 @@ impl Server {
         Self {
             address: Arc::new(address),
             clock,
+            packet_bytes_max: PACKET_BYTES_MAX,
         }
+    }
+
+    /// Limits a row or a binlog event to a quarter of the node's memory. The driver holds it twice.
+    #[must_use]
+    pub fn for_node_of(mut self, size: MemorySize) -> Self {
+        self.packet_bytes_max = PACKET_BYTES_MAX.min(size.0 / 4);
+        self
+    }
+
+    #[must_use]
+    pub const fn packet_bytes_max(&self) -> usize {
+        self.packet_bytes_max
+    }
+
+    /// Returns the reason for a packet above that limit, with the remedy.
+    #[must_use]
+    pub fn long_packet(&self) -> String {
+        format!(
+            "a row or a binlog event exceeds the limit of {} bytes, a quarter of node.memory.bytes; raise that, and resume the connector",
+            self.packet_bytes_max
+        )
     }
 
     /// Returns the address.
@@ -137,7 +160,7 @@ impl Server {
             .options()
             .prefer_socket(false)
             .tcp_keepalive(Some(TCP_KEEPALIVE))
-            .max_allowed_packet(Some(PACKET_BYTES_MAX))
+            .max_allowed_packet(Some(self.packet_bytes_max))
             .wait_timeout(Some(0));
         let opened = Conn::new(plain.clone().ssl_opts(self.address.tls_options())).await;
         let mut conn = match opened {
@@ -170,6 +193,8 @@ impl Server {
             .is_some_and(|inner| inner.is::<rustls::Error>());
         match (error.kind(), self.address.uses_files()) {
             _ if is_tls => (ErrorKind::Invalid, tls_reason(error)),
+            // The driver does not export the type of this error.
+            _ if error.to_string().contains("max_allowed_packet") => (ErrorKind::Invalid, self.long_packet()),
             (io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied, true) => (
                 ErrorKind::Invalid,
                 format!("{error}; check that the node can read the files of ssl-ca or `tls`"),

@@ -64,5 +64,6 @@ impl SourceType for Session {
 }
 
 async fn connect(settings: &Settings, runtime: &Runtime) -> Result<Client, OperatorError> {
-    Client::connect(&Server::new(settings.address()?, runtime.clock.clone())).await
+    let server = Server::new(settings.address()?, runtime.clock.clone());
+    Client::connect(&server.for_node_of(runtime.memory.size())).await
 }

@@ -111,19 +111,20 @@ impl Layout {
         let texts = self.written.iter().map(|at| {
             let text = match bad.row.get(*at) {
                 Value::Text(text) => String::from_utf8_lossy(text).into(),
-                Value::Null | Value::Unchanged => serde_json::Value::Null,
+                Value::Null | Value::Unchanged | Value::TooLarge(..) => serde_json::Value::Null,
             };
             (self.table.columns[*at].name.clone(), text)
         });
+        let problem = match bad.row.get(bad.column) {
+            Value::TooLarge(bytes, limit) => format!(
+                "has {bytes} bytes as text, so the row exceeds the limit of {} bytes, a sixteenth of node.memory.bytes (raise that, or add the column to `exclude_columns`)",
+                limit.0
+            ),
+            _ => format!("is {}, expected {}", shown(bad.row, bad.column), bad.unfit.0),
+        };
         SourceFailure {
             place: self.place(bad.row),
-            message: format!(
-                "column {:?} of type {} is {}, expected {}",
-                column.name,
-                column.native,
-                shown(bad.row, bad.column),
-                bad.unfit.0
-            ),
+            message: format!("column {:?} of type {} {problem}", column.name, column.native),
             raw: Bytes::from(serde_json::Value::Object(texts.collect()).to_string()),
         }
     }
@@ -140,7 +141,14 @@ impl Layout {
             let column = &self.table.columns[at];
             out.extend_from_slice(&self.labels[at]);
             let placeholder = debezium::UNAVAILABLE.as_bytes();
-            match (row.get(at), self.format, &column.kind) {
+            let has_placeholder = matches!(column.kind, Type::Text | Type::Json | Type::Bytes);
+            let value = match row.get(at) {
+                // The change that corrects or deletes such a row must get its record.
+                Value::TooLarge(..) if is_old && has_placeholder => Value::Unchanged,
+                value => value,
+            };
+            match (value, self.format, &column.kind) {
+                (Value::TooLarge(..), ..) => return Err(BadValue::new(row, at, Unfit("a smaller value"))),
                 (Value::Text(text), ..) => self.value(at, text, out).map_err(|unfit| BadValue {
                     row,
                     column: at,

@@ -1,7 +1,29 @@
 //! The values of one row, as texts in one buffer.
 
+use millstream_runtime::Runtime;
 use std::fmt::Display;
 use std::io::Write;
+
+/// Maximum size of the texts of a row. A source checks it before it copies a value, because a row
+/// is copied several times on its way to the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RowLimit(pub usize);
+
+impl RowLimit {
+    /// Values up to this size are always kept, so that a row that is too large still has its key.
+    pub const SMALL_VALUE_BYTES: usize = 8 << 10;
+
+    #[must_use]
+    pub fn of(runtime: &Runtime) -> Self {
+        Self((runtime.memory.size().0 / 16).min(1 << 30))
+    }
+
+    /// Returns whether a row that has `row_bytes` so far keeps its next value.
+    #[must_use]
+    pub const fn admits(self, row_bytes: usize, value_bytes: usize) -> bool {
+        value_bytes <= Self::SMALL_VALUE_BYTES || row_bytes.saturating_add(value_bytes) <= self.0
+    }
+}
 
 /// A value of a row. [`Type`](super::Type) defines the text for each type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,6 +32,8 @@ pub enum Value<'a> {
     /// The log omits the value because the update did not change it (PostgreSQL's TOAST).
     Unchanged,
     Text(&'a [u8]),
+    /// The value has this size, and was not read. Its row gets a record only if the column is excluded.
+    TooLarge(usize, RowLimit),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +41,7 @@ enum Cell {
     Null,
     Unchanged,
     Text { start: usize, end: usize },
+    TooLarge(usize, RowLimit),
 }
 
 /// Values in the order of a table's columns.
@@ -47,6 +72,10 @@ impl Row {
         self.cells.push(Cell::Unchanged);
     }
 
+    pub fn push_too_large(&mut self, bytes: usize, limit: RowLimit) {
+        self.cells.push(Cell::TooLarge(bytes, limit));
+    }
+
     /// Adds the text that `write` appends to the buffer.
     pub fn push_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let start = self.texts.len();
@@ -73,11 +102,13 @@ impl Row {
         });
     }
 
-    /// Replaces the value of a column. `None` is null.
-    pub fn set(&mut self, column: usize, text: Option<&[u8]>) {
-        match text {
-            Some(text) => self.push(text),
-            None => self.push_null(),
+    /// Replaces the value of a column.
+    pub fn set(&mut self, column: usize, value: Value<'_>) {
+        match value {
+            Value::Text(text) => self.push(text),
+            Value::Null => self.push_null(),
+            Value::Unchanged => self.push_unchanged(),
+            Value::TooLarge(bytes, limit) => self.push_too_large(bytes, limit),
         }
         if column < self.cells.len() {
             self.cells.swap_remove(column);
@@ -90,6 +121,7 @@ impl Row {
         match self.cells.get(column) {
             None | Some(Cell::Null) => Value::Null,
             Some(Cell::Unchanged) => Value::Unchanged,
+            Some(Cell::TooLarge(bytes, limit)) => Value::TooLarge(*bytes, *limit),
             Some(Cell::Text { start, end }) => Value::Text(&self.texts[*start..*end]),
         }
     }

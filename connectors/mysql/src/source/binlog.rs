@@ -75,7 +75,7 @@ impl Binlog {
             return Ok(false);
         };
         let header = event.header();
-        let entry = Entry::parse(&event).map_err(|it| self.undecodable(&event, it))?;
+        let entry = Entry::parse(&event, self.server.packet_bytes_max()).map_err(|it| self.undecodable(&event, it))?;
         let transactions = &mut self.transactions;
         if self.has_format && !matches!(entry, Entry::Rotate { .. } | Entry::Format) {
             transactions.cursor.advance(header.log_pos());
@@ -126,6 +126,15 @@ impl Binlog {
     /// Creates the error for changes that cannot be read.
     pub fn lost(&self, reason: &str) -> OperatorError {
         lost_changes(reason, &self.connector)
+    }
+
+    /// Creates the error for a part of the binlog that cannot be decoded.
+    pub fn failure(&self, what: &str, reason: Malformed) -> OperatorError {
+        if reason == events::TOO_LONG {
+            let message = format!("{what}: {}", self.server.long_packet());
+            return OperatorError::new(ErrorKind::Invalid, message);
+        }
+        self.lost(&format!("{what}: {reason}"))
     }
 
     async fn receive(&mut self, wait: Duration) -> Result<Option<Event>, OperatorError> {
@@ -194,9 +203,8 @@ impl Binlog {
 
     fn unreadable(&self, event_type: u8, reason: Malformed) -> OperatorError {
         let cursor = &self.transactions.cursor;
-        self.lost(&format!(
-            "cannot use the binlog event of type {event_type} near {cursor}: {reason}"
-        ))
+        let what = format!("cannot use the binlog event of type {event_type} near {cursor}");
+        self.failure(&what, reason)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::shape::Shape;
 use super::temporal::{DateTime, Time};
-use millstream_connector_database::source::{Row, Table, json};
+use millstream_connector_database::source::{Row, RowLimit, Table, json};
 use std::collections::BTreeMap;
 use std::io::Write;
 
@@ -26,11 +26,21 @@ impl ZeroDates {
 pub(super) struct Cells<'a> {
     pub row: Row,
     pub table: &'a Table,
+    pub limit: RowLimit,
     /// `None` for the old row of a change, whose dates were counted when they were new.
     pub zero_dates: Option<&'a mut ZeroDates>,
 }
 
 impl Cells<'_> {
+    /// Returns whether a value of this size may be added. Otherwise it adds the value as too large.
+    pub fn admits(&mut self, bytes: usize) -> bool {
+        let fits = self.limit.admits(self.row.bytes(), bytes);
+        if !fits {
+            self.row.push_too_large(bytes, self.limit);
+        }
+        fits
+    }
+
     pub fn signed(&mut self, number: i64) {
         self.row.push_with(|out| json::integer(number, out));
     }

@@ -5,7 +5,7 @@ use super::events::Verb;
 use super::layout::Layout;
 use super::reader::{Malformed, Reader};
 use super::transactions::Rows;
-use millstream_connector_database::source::{Change, Operation, json};
+use millstream_connector_database::source::{Change, Operation, RowLimit, json};
 use std::borrow::Cow;
 use std::io::Write;
 use std::sync::Arc;
@@ -22,8 +22,8 @@ pub(super) struct Changes {
 
 impl Changes {
     /// Returns `None` if the rows lack columns or parts of values.
-    pub fn new(rows: Box<Rows>, layout: Arc<Layout>) -> Result<Option<Self>, Malformed> {
-        let images = rows.format.images(rows.event.data())?;
+    pub fn new(rows: Box<Rows>, layout: Arc<Layout>, bytes_max: usize) -> Result<Option<Self>, Malformed> {
+        let images = rows.format.images(rows.event.data(), bytes_max)?;
         if !images.has_all_columns {
             return Ok(None);
         }
@@ -44,7 +44,7 @@ impl Changes {
         }))
     }
 
-    pub fn next(&mut self, zero_dates: &mut ZeroDates) -> Result<Option<Change>, Malformed> {
+    pub fn next(&mut self, zero_dates: &mut ZeroDates, limit: RowLimit) -> Result<Option<Change>, Malformed> {
         if self.unread_bytes == 0 {
             return Ok(None);
         }
@@ -52,11 +52,11 @@ impl Changes {
         let mut reader = Reader(&bytes[bytes.len() - self.unread_bytes..]);
         let layout = &self.layout;
         let operation = match self.rows.format.verb {
-            Verb::Insert => Operation::Insert(layout.read(&mut reader, Some(zero_dates))?),
-            Verb::Delete => Operation::Delete(layout.read(&mut reader, None)?),
+            Verb::Insert => Operation::Insert(layout.read(&mut reader, Some(zero_dates), limit)?),
+            Verb::Delete => Operation::Delete(layout.read(&mut reader, None, limit)?),
             Verb::Update | Verb::PartialUpdate => Operation::Update {
-                before: Some(layout.read(&mut reader, None)?),
-                after: layout.read(&mut reader, Some(zero_dates))?,
+                before: Some(layout.read(&mut reader, None, limit)?),
+                after: layout.read(&mut reader, Some(zero_dates), limit)?,
             },
         };
         self.unread_bytes = reader.0.len();

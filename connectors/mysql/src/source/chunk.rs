@@ -10,7 +10,7 @@ use super::temporal::{Date, DateTime, Time};
 use crate::connection::{Server, quote};
 use async_trait::async_trait;
 use millstream_connect::OperatorError;
-use millstream_connector_database::source::{Chunk, ChunkRequest, Cursor, Row};
+use millstream_connector_database::source::{self, Chunk, ChunkRequest, Cursor, Row, RowLimit};
 use mysql_async::prelude::{Query, Queryable, WithParams};
 use mysql_async::{BinaryProtocol, Conn, Error, QueryResult, Value};
 use std::net::Ipv6Addr;
@@ -25,7 +25,43 @@ pub(super) struct Scan {
     conn: Option<Conn>,
     result: Option<QueryResult<'static, 'static, BinaryProtocol>>,
     described: Described,
+    select: SelectList,
     zero_dates: Arc<Mutex<ZeroDates>>,
+}
+
+/// The columns of a table, and then the sizes of those that can be large. The server sends NULL for
+/// the large values of a row above the limit, because the driver holds each row whole.
+struct SelectList {
+    expressions: Vec<String>,
+    /// Indexes of the columns that can be large.
+    large: Vec<usize>,
+    limit: RowLimit,
+}
+
+impl SelectList {
+    fn new(described: &Described, limit: RowLimit) -> Self {
+        let table = &described.table;
+        let mut expressions = Vec::from_iter(table.columns.iter().map(|it| quote(&it.name)));
+        let size = |at: usize| {
+            let native = &table.columns[at].native;
+            let is_long = native.starts_with("medium") || native.starts_with("long");
+            let factor = match (described.shapes[at], is_long) {
+                (Shape::Text, true) | (Shape::Json, _) => 1,
+                (Shape::Binary, true) | (Shape::Geometry, _) => 2,
+                _ => return None,
+            };
+            Some((at, format!("{factor} * IFNULL(LENGTH({}), 0)", expressions[at])))
+        };
+        let values = (0..table.columns.len()).filter(|at| !table.key.contains(at));
+        let (large, sizes): (Vec<usize>, Vec<String>) = values.filter_map(size).unzip();
+        let total = sizes.join(" + ");
+        for (at, size) in large.iter().zip(sizes) {
+            let exceeds = format!("{size} > {} AND {total} > {}", RowLimit::SMALL_VALUE_BYTES, limit.0);
+            expressions[*at] = format!("IF({exceeds}, NULL, {})", expressions[*at]);
+            expressions.push(size);
+        }
+        Self { expressions, large, limit }
+    }
 }
 
 impl Scan {
@@ -34,6 +70,7 @@ impl Scan {
         mut client: Client,
         described: Described,
         zero_dates: Arc<Mutex<ZeroDates>>,
+        limit: RowLimit,
     ) -> Result<Chunk, Error> {
         let lock = format!("SELECT 1 FROM {} LIMIT 0", qualified(&described.table.name));
         client.try_rows(&lock).await?;
@@ -41,6 +78,7 @@ impl Scan {
             server: client.server,
             conn: Some(client.conn),
             result: None,
+            select: SelectList::new(&described, limit),
             described,
             zero_dates,
         };
@@ -56,7 +94,7 @@ impl Scan {
     async fn start(&mut self) -> Result<(), Error> {
         if let Some(conn) = self.conn.take() {
             let table = &self.described.table;
-            let columns = Vec::from_iter(table.columns.iter().map(|it| quote(&it.name))).join(", ");
+            let columns = self.select.expressions.join(", ");
             // Without an index, the rows come in the order of their inserts.
             let sql = format!(
                 "SELECT {columns} FROM {} USE INDEX ()",
@@ -84,24 +122,25 @@ impl Cursor for Scan {
             self.server.error(&action, &error)
         })?;
         let mut zero_dates = self.zero_dates.lock().await;
-        Ok(values.map(|values| convert(&values.unwrap(), &self.described, &mut zero_dates)))
+        Ok(values.map(|values| convert(&values.unwrap(), &self.described, &self.select, &mut zero_dates)))
     }
 }
 
 pub(super) async fn read(
     conn: &mut Conn,
-    described: &Described,
+    (described, limit): (&Described, RowLimit),
     request: ChunkRequest<'_>,
     zero_dates: &mut ZeroDates,
 ) -> Result<Chunk, Error> {
-    let statement = conn.prep(query(described, request)).await?;
+    let select = SelectList::new(described, limit);
+    let statement = conn.prep(query(described, &select, request)).await?;
     let mut result = conn.exec_iter(&statement, ()).await?;
     let mut chunk = Chunk::default();
     let mut bytes = 0;
     while let Some(values) = result.next().await? {
         let values = values.unwrap();
-        let (columns, key) = values.split_at(described.shapes.len().min(values.len()));
-        let row = convert(columns, described, zero_dates);
+        let (columns, key) = values.split_at(select.expressions.len().min(values.len()));
+        let row = convert(columns, described, &select, zero_dates);
         bytes += row.bytes();
         chunk.rows.push(row);
         if bytes >= request.bytes_max || chunk.rows.len() >= request.rows_max {
@@ -117,7 +156,7 @@ pub(super) async fn read(
 }
 
 /// Selects the columns, and then the key in a form that compares as the index is ordered.
-fn query(described: &Described, request: ChunkRequest<'_>) -> String {
+fn query(described: &Described, select: &SelectList, request: ChunkRequest<'_>) -> String {
     let table = &described.table;
     let key: Vec<String> = table.key_columns().map(|it| quote(&it.name)).collect();
     let ordered =
@@ -130,8 +169,7 @@ fn query(described: &Described, request: ChunkRequest<'_>) -> String {
                 Shape::Text => format!("CAST({name} AS BINARY)"),
                 _ => name.clone(),
             });
-    let columns = table.columns.iter().map(|it| quote(&it.name));
-    let columns: Vec<String> = columns.chain(ordered).collect();
+    let columns = Vec::from_iter(select.expressions.iter().cloned().chain(ordered));
     let after = request.after.and_then(serde_json::Value::as_array);
     let after = after
         .into_iter()
@@ -170,10 +208,11 @@ fn key_literal(described: &Described, column: usize, value: &Value) -> String {
     }
 }
 
-fn convert(values: &[Value], described: &Described, zero_dates: &mut ZeroDates) -> Row {
+fn convert(values: &[Value], described: &Described, select: &SelectList, zero_dates: &mut ZeroDates) -> Row {
     let mut cells = Cells {
         row: Row::with_capacity(values.len(), 24 * values.len()),
         table: &described.table,
+        limit: select.limit,
         zero_dates: Some(zero_dates),
     };
     for (value, shape) in values.iter().zip(described.shapes.iter().copied()) {
@@ -203,6 +242,14 @@ fn convert(values: &[Value], described: &Described, zero_dates: &mut ZeroDates) 
                 Err(_) => cells.row.push(text),
             },
             (Value::Bytes(text), _) => cells.row.push(utf8(text).as_bytes()),
+        }
+    }
+    let sizes = values.iter().skip(described.shapes.len());
+    for (at, size) in select.large.iter().zip(sizes) {
+        // A size without a known form must not turn the value into a null.
+        let bytes = mysql_async::from_value_opt(size.clone()).unwrap_or(usize::MAX);
+        if values[*at] == Value::NULL && bytes > 0 {
+            cells.row.set(*at, source::Value::TooLarge(bytes, select.limit));
         }
     }
     cells.row

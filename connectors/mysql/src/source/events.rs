@@ -13,6 +13,9 @@ const MARIADB_STANDALONE: u8 = 1;
 const MARIADB_PREPARED_XA: u8 = 64;
 const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
 
+/// The reason for compressed data that would exceed the limit of an event.
+pub(super) const TOO_LONG: Malformed = Malformed("it is too long");
+
 /// The meaning of an event.
 #[derive(Debug)]
 pub(super) enum Entry<'a> {
@@ -86,7 +89,7 @@ pub(super) struct RowImages<'a> {
 }
 
 impl<'a> Entry<'a> {
-    pub fn parse(event: &'a Event) -> Result<Self, Malformed> {
+    pub fn parse(event: &'a Event, bytes_max: usize) -> Result<Self, Malformed> {
         let header = event.header();
         let mut reader = Reader(event.data());
         let time_ms = i64::from(header.timestamp()) * 1000;
@@ -103,7 +106,7 @@ impl<'a> Entry<'a> {
             })
         };
         Ok(match header.event_type_raw() {
-            code @ (2 | 18 | 165) => Self::Query(Query::parse(reader, code)?),
+            code @ (2 | 18 | 165) => Self::Query(Query::parse(reader, code, bytes_max)?),
             4 => Self::Rotate {
                 offset: reader.little(8)?,
                 file: String::from_utf8_lossy(reader.0).into_owned(),
@@ -135,7 +138,7 @@ impl<'a> Entry<'a> {
 }
 
 impl<'a> Query<'a> {
-    fn parse(mut reader: Reader<'a>, code: u8) -> Result<Self, Malformed> {
+    fn parse(mut reader: Reader<'a>, code: u8, bytes_max: usize) -> Result<Self, Malformed> {
         let thread = reader.little(4)? as u32;
         reader.bytes(4)?;
         let database_length = reader.byte()?.into();
@@ -150,7 +153,7 @@ impl<'a> Query<'a> {
             thread,
             database,
             text: match code {
-                165 => inflate(reader.0)?.into(),
+                165 => inflate(reader.0, bytes_max)?.into(),
                 _ => reader.0.into(),
             },
             collation: None,
@@ -173,7 +176,7 @@ impl<'a> Query<'a> {
 }
 
 impl RowsFormat {
-    pub fn images(self, event: &[u8]) -> Result<RowImages<'_>, Malformed> {
+    pub fn images(self, event: &[u8], bytes_max: usize) -> Result<RowImages<'_>, Malformed> {
         let mut reader = Reader(event);
         reader.bytes(8)?;
         if self.has_extra_header {
@@ -187,7 +190,7 @@ impl RowsFormat {
             has_all_columns &= (0..width).all(|index| present[index / 8] >> (index % 8) & 1 == 1);
         }
         let bytes = if self.is_compressed {
-            inflate(reader.0)?.into()
+            inflate(reader.0, bytes_max)?.into()
         } else {
             reader.0.into()
         };
@@ -209,12 +212,20 @@ pub(super) fn verify(event: &Event) -> Result<(), Malformed> {
     }
 }
 
-/// Decompresses an event or a value of MariaDB. The first byte has the size of the original length,
-/// and a bit for data without zlib's header.
-pub(super) fn inflate(stored: &[u8]) -> Result<Vec<u8>, Malformed> {
-    let mut reader = Reader(stored);
+/// Reads the start of compressed data: a header, and the original length. The header has the size of
+/// that length, and a bit for data without zlib's header.
+pub(super) fn compression(reader: &mut Reader<'_>) -> Result<(u8, u64), Malformed> {
     let header = reader.byte()?;
-    let length = reader.big(usize::from(header & 7))?;
+    Ok((header, reader.big(usize::from(header & 7))?))
+}
+
+/// Decompresses an event or a value of MariaDB.
+pub(super) fn inflate(stored: &[u8], bytes_max: usize) -> Result<Vec<u8>, Malformed> {
+    let mut reader = Reader(stored);
+    let (header, length) = compression(&mut reader)?;
+    if length > bytes_max as u64 {
+        return Err(TOO_LONG);
+    }
     let mut bytes = Vec::new();
     let result = match header & 0xf8 {
         0x80 => flate2::bufread::ZlibDecoder::new(reader.0)

@@ -5,14 +5,13 @@
 use super::catalog::Described;
 use super::cells::{Cells, ZeroDates};
 use super::charset::{Charset, utf8};
-use super::events::inflate;
+use super::events::{compression, inflate};
 use super::reader::{Malformed, Reader};
 use super::shape::{Flags, Shape};
 use super::table_map::{MappedColumn, Storage, TableMap};
 use super::temporal::{Date, DateTime, Time};
 use super::{decimal, json};
-use millstream_connector_database::source::{Row, Scope, Table, TableName};
-use std::borrow::Cow;
+use millstream_connector_database::source::{Row, RowLimit, Scope, Table, TableName};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
@@ -84,12 +83,14 @@ impl Layout {
         &self,
         reader: &mut Reader<'_>,
         zero_dates: Option<&mut ZeroDates>,
+        limit: RowLimit,
     ) -> Result<Row, Malformed> {
         let nulls = reader.bytes(self.fields.len().div_ceil(8))?;
         let visible = self.table.columns.len();
         let mut cells = Cells {
             row: Row::with_capacity(visible, 24 * visible),
             table: &self.table,
+            limit,
             zero_dates,
         };
         for (index, field) in self.fields.iter().enumerate() {
@@ -154,12 +155,10 @@ impl Field {
             }
             Storage::Fixed { bytes } => {
                 let value = reader.prefixed(if bytes > 255 { 2 } else { 1 })?;
-                self.fixed(value, bytes, &mut cells.row);
+                self.fixed(value, bytes, cells);
             }
-            Storage::Variable { prefix } => self.string(reader.prefixed(prefix)?, &mut cells.row),
-            Storage::Compressed { prefix } => {
-                self.string(&uncompressed(reader.prefixed(prefix)?)?, &mut cells.row);
-            }
+            Storage::Variable { prefix } => self.string(reader.prefixed(prefix)?, cells),
+            Storage::Compressed { prefix } => self.compressed(reader.prefixed(prefix)?, cells)?,
             Storage::Enum { bytes } => {
                 // Number 0 is the empty text that stands for an invalid value.
                 let index = (reader.little(bytes)? as usize).checked_sub(1);
@@ -171,25 +170,53 @@ impl Field {
                 .push(self.members(reader.little(bytes)?).as_bytes()),
             Storage::Json { prefix } => {
                 let document = reader.prefixed(prefix)?;
-                printed(cells, |out| json::print(document, out))?;
+                if cells.admits(document.len()) {
+                    printed(cells, |out| json::print(document, out))?;
+                }
             }
-            Storage::Geometry { prefix } => cells.row.push_binary(reader.prefixed(prefix)?),
+            Storage::Geometry { prefix } => {
+                let value = reader.prefixed(prefix)?;
+                if cells.admits(2 * value.len()) {
+                    cells.row.push_binary(value);
+                }
+            }
         }
         Ok(())
     }
 
-    fn string(&self, value: &[u8], row: &mut Row) {
+    fn string(&self, value: &[u8], cells: &mut Cells<'_>) {
+        if !cells.admits(self.text_bytes(value.len())) {
+            return;
+        }
         match &self.charset {
-            Some(charset) => row.push(charset.decode(value).as_bytes()),
-            None => row.push_binary(value),
+            Some(charset) => cells.row.push(charset.decode(value).as_bytes()),
+            None => cells.row.push_binary(value),
         }
     }
 
-    /// The binlog omits the padding. A query omits it from `CHAR`, and returns that of `BINARY`.
-    fn fixed(&self, value: &[u8], length: usize, row: &mut Row) {
-        if self.charset.is_some() {
-            return self.string(value, row);
+    /// Reads a value of one of MariaDB's `COMPRESSED` columns. A short one follows a zero byte.
+    fn compressed(&self, stored: &[u8], cells: &mut Cells<'_>) -> Result<(), Malformed> {
+        if let plain @ [] | [0, plain @ ..] = stored {
+            self.string(plain, cells);
+            return Ok(());
         }
+        let bytes = compression(&mut Reader(stored))?.1 as usize;
+        if cells.admits(self.text_bytes(bytes)) {
+            self.string(&inflate(stored, bytes)?, cells);
+        }
+        Ok(())
+    }
+
+    const fn text_bytes(&self, bytes: usize) -> usize {
+        if self.charset.is_some() { bytes } else { 2 * bytes }
+    }
+
+    /// The binlog omits the padding. A query omits it from `CHAR`, and returns that of `BINARY`.
+    fn fixed(&self, value: &[u8], length: usize, cells: &mut Cells<'_>) {
+        if self.charset.is_some() {
+            return self.string(value, cells);
+        }
+        let row = &mut cells.row;
         let mut padded = value.to_vec();
         padded.resize(length, 0);
         let number = || {
@@ -228,13 +255,4 @@ fn printed(
     print(&mut text)?;
     cells.row.push(text.as_bytes());
     Ok(())
-}
-
-/// Returns the value of one of MariaDB's `COMPRESSED` columns. A short one follows a zero byte.
-fn uncompressed(stored: &[u8]) -> Result<Cow<'_, [u8]>, Malformed> {
-    match stored {
-        [] => Ok(Cow::Borrowed(stored)),
-        [0, plain @ ..] => Ok(Cow::Borrowed(plain)),
-        _ => inflate(stored).map(Cow::Owned),
-    }
 }

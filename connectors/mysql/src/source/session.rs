@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use millstream_connect::OperatorError;
 use millstream_connector_database::source::doubt::{CASCADE, DROPPED_PARTITION};
 use millstream_connector_database::source::{
-    Change, Chunk, ChunkRequest, Context, Database, Event, Refused, Settings, Status, Table,
+    Change, Chunk, ChunkRequest, Context, Database, Event, Refused, RowLimit, Settings, Status, Table,
     TableName, json,
 };
 use millstream_runtime::Clock;
@@ -45,6 +45,7 @@ pub(super) struct Session {
     client: Client,
     binlog: Binlog,
     clock: Arc<dyn Clock>,
+    row_limit: RowLimit,
     /// The state of each selected table.
     tables: Vec<Known>,
     changes: Option<Changes>,
@@ -110,6 +111,7 @@ impl Database for Session {
             client,
             binlog,
             clock: context.runtime.clock.clone(),
+            row_limit: RowLimit::of(&context.runtime),
             tables: Vec::new(),
             chunk_place: None,
             changes: None,
@@ -161,7 +163,7 @@ impl Database for Session {
             }
             if let Some(changes) = &mut self.changes {
                 let table = changes.rows.table;
-                match changes.next(&mut self.zero_dates) {
+                match changes.next(&mut self.zero_dates, self.row_limit) {
                     Ok(Some(change)) => {
                         if !cascade::are_logged(&self.client, changes.rows.event.data()) {
                             self.note_cascades(table, &change);
@@ -225,11 +227,11 @@ impl Database for Session {
         let Client { server, conn, .. } = &mut self.client;
         let rows = match own {
             Some(own) => {
-                let scan = chunk::Scan::open(own, described.clone(), self.scanned_dates.clone());
+                let scan = chunk::Scan::open(own, described.clone(), self.scanned_dates.clone(), self.row_limit);
                 server.limited(CHUNK_TIMEOUT, scan).await
             }
             None => {
-                let rows = chunk::read(conn, described, request, &mut self.zero_dates);
+                let rows = chunk::read(conn, (described, self.row_limit), request, &mut self.zero_dates);
                 server.limited(CHUNK_TIMEOUT, rows).await
             }
         };
@@ -361,7 +363,8 @@ impl Session {
             Some((map, layout)) if *map == rows.map => layout.clone(),
             _ => self.new_layout(table, &rows.map).await?,
         };
-        self.changes = Changes::new(rows, layout).map_err(|it| self.undecodable(table, it))?;
+        let changes = Changes::new(rows, layout, self.client.server.packet_bytes_max());
+        self.changes = changes.map_err(|it| self.undecodable(table, it))?;
         if self.changes.is_some() {
             return Ok(());
         }
@@ -443,8 +446,7 @@ impl Session {
 
     fn undecodable(&self, table: usize, reason: Malformed) -> OperatorError {
         let name = self.name(table);
-        self.binlog.lost(&format!(
-            "cannot decode the changes of table {name}: {reason}"
-        ))
+        let what = format!("cannot decode the changes of table {name}");
+        self.binlog.failure(&what, reason)
     }
 }

@@ -1,8 +1,9 @@
 //! Decodes the messages of a replication stream with the plugin `pgoutput`, in version 1 of its
 //! protocol and with values as text.
 
+use super::long_message::DROPPED;
 use super::slot::Lsn;
-use millstream_connector_database::source::{Operation, Row, TableName, Value};
+use millstream_connector_database::source::{Operation, Row, RowLimit, TableName, Value};
 
 /// PostgreSQL's epoch, the year 2000, in milliseconds since the Unix epoch.
 pub(super) const EPOCH_MS: i64 = 946_684_800_000;
@@ -132,8 +133,8 @@ impl<'a> Input<'a> {
                 let mut after = self.row()?;
                 // An unchanged value is never null, so a null means that the old row omits it too.
                 for column in Vec::from_iter(after.unchanged()) {
-                    if let Value::Text(text) = before.get(column) {
-                        after.set(column, Some(text));
+                    if before.get(column) != Value::Null {
+                        after.set(column, before.get(column));
                     }
                 }
                 let before = Some(before);
@@ -151,6 +152,7 @@ impl<'a> Input<'a> {
                 b't' => row.push(self.counted()?),
                 b'n' => row.push_null(),
                 b'u' => row.push_unchanged(),
+                DROPPED => row.push_too_large(self.u32()? as usize, RowLimit(self.u32()? as usize)),
                 _ => return None,
             }
         }

@@ -1,10 +1,12 @@
 //! A connection in replication mode, which `tokio-postgres` lacks: TLS, login, and messages.
 
+use super::long_message::LongMessage;
 use crate::address::SslMode;
 use crate::connection::{CONNECT_LIMIT, Server, set};
 use crate::tls;
 use bytes::{Buf, Bytes, BytesMut};
 use millstream_connect::OperatorError;
+use millstream_connector_database::source::RowLimit;
 use millstream_types::ErrorKind;
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{self, ChannelBinding, ScramSha256};
@@ -68,8 +70,12 @@ impl Wire {
         let connect = async {
             let (socket, binding) = open_socket(server).await?;
             let (socket, writer) = tokio::io::split(socket);
-            let buffer = BytesMut::new();
-            let reader = Reader { socket, buffer };
+            let reader = Reader {
+                socket,
+                buffer: BytesMut::new(),
+                row_limit: RowLimit::of(&server.runtime),
+                long: None,
+            };
             let mut wire = Self { reader, writer };
             wire.log_in(server, binding).await?;
             let own = ["wal_sender_timeout = '60s'", "idle_session_timeout = 0"];
@@ -195,17 +201,30 @@ impl Wire {
 pub(super) struct Reader {
     socket: ReadHalf<Box<dyn Socket>>,
     buffer: BytesMut,
+    row_limit: RowLimit,
+    /// The message that is arriving, if it is longer than that limit.
+    long: Option<LongMessage>,
 }
 
 impl Reader {
     /// Returns the tag and body of the next message, if it has arrived.
     pub fn buffered(&mut self) -> Result<Option<(u8, Bytes)>, Failure> {
+        if let Some(long) = &mut self.long {
+            let content = long.read(&mut self.buffer)?;
+            self.long.take_if(|_| content.is_some());
+            return Ok(content.map(|content| (b'd', content)));
+        }
         let Some([tag, length @ ..]) = self.buffer.first_chunk::<HEADER_BYTES>().copied() else {
             return Ok(None);
         };
         let bytes = u32::from_be_bytes(length) as usize + 1;
         if !(HEADER_BYTES..=MESSAGE_BYTES_MAX).contains(&bytes) {
             return Err(io::Error::other("the answer is not PostgreSQL's protocol").into());
+        }
+        if tag == b'd' && bytes > self.row_limit.0 {
+            self.buffer.advance(HEADER_BYTES);
+            self.long = Some(LongMessage::new(bytes - HEADER_BYTES, self.row_limit));
+            return self.buffered();
         }
         if self.buffer.len() < bytes {
             self.buffer.reserve(bytes - self.buffer.len());
