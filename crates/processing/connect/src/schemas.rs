@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use millstream_schema::{
-    Compatibility, Level, MemorySchemas, Registered, Schema, SchemaLookup, SchemaType,
+    Compatibility, Level, MemorySchemas, Schema, SchemaLookup, SchemaType,
 };
 use millstream_task::OperatorError;
 use millstream_types::ErrorKind;
@@ -28,8 +28,8 @@ pub struct Subject<'a> {
     pub name: &'a str,
     /// Compatibility level that applies to it.
     pub level: Level,
-    /// Versions that are not deleted, oldest first.
-    pub versions: Vec<Registered>,
+    /// Number of the latest version that is not deleted.
+    pub latest: Option<i32>,
 }
 
 /// Change of a subject that [`SchemaRegistry::register`] must make.
@@ -58,22 +58,13 @@ impl Subject<'_> {
         let Self { name, level, .. } = self;
         let schema = Schema::parse(schema_type, text, &[], lookup)
             .map_err(|error| malformed(name, &error))?;
-        let (versions, schemas): (Vec<&Registered>, Vec<Schema>) = self
-            .versions
-            .iter()
-            .filter_map(|version| Some((version, Schema::of(version, lookup).ok()?)))
-            .unzip();
-        let fingerprint = schema.fingerprint();
-        let same = schemas
-            .iter()
-            .rposition(|other| other.fingerprint() == fingerprint);
-        let compatibility = Compatibility::check(*level, &schema, &schemas);
-        match same {
+        let compatibility = Compatibility::check_in(*level, &schema, name, lookup);
+        match schema.versions_in(name, lookup).next_back() {
             // A source that repeats changes after a crash may need a schema that it has outgrown.
-            Some(at) if at + 1 == versions.len() || !compatibility.is_compatible() => {
-                Ok(Registration::Keep(versions[at].id))
+            Some((version, id)) if Some(version) == self.latest || !compatibility.is_compatible() => {
+                Ok(Registration::Keep(id))
             }
-            Some(at) => Ok(Registration::Move(versions[at].version)),
+            Some((version, _)) => Ok(Registration::Move(version)),
             None if compatibility.is_compatible() => Ok(Registration::Add),
             None => {
                 let message = format!(
@@ -97,7 +88,7 @@ impl SchemaRegistry for MemorySchemas {
         let subject = Subject {
             name,
             level: Level::default(),
-            versions: self.versions(name),
+            latest: self.latest(name).map(|latest| latest.version),
         };
         match subject.registration(self, schema_type, text)? {
             Registration::Keep(id) => return Ok(id),

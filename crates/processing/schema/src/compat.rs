@@ -5,8 +5,9 @@ mod json;
 mod protobuf;
 
 use crate::schema::{Body, Schema};
-use crate::{Error, SchemaType};
+use crate::{Error, SchemaLookup, SchemaType};
 use serde::{Deserialize, Serialize};
+use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
 
@@ -83,6 +84,22 @@ impl Compatibility {
     /// Checks `new` against the previous versions, oldest first.
     #[must_use]
     pub fn check(level: Level, new: &Schema, before: &[Schema]) -> Self {
+        Self::check_each(level, new, before.iter())
+    }
+
+    /// Checks `new` against the versions of a subject. It parses only those that the level needs.
+    #[must_use]
+    pub fn check_in(level: Level, new: &Schema, subject: &str, lookup: &dyn SchemaLookup) -> Self {
+        let versions = lookup.version_ids(subject).into_iter();
+        let before = versions.filter_map(|(version, _)| Schema::at(subject, version, lookup));
+        Self::check_each(level, new, before)
+    }
+
+    fn check_each(
+        level: Level,
+        new: &Schema,
+        mut before: impl DoubleEndedIterator<Item = impl Borrow<Schema>>,
+    ) -> Self {
         let (backward, forward, all) = match level {
             Level::None => return Self::default(),
             Level::Backward => (true, false, false),
@@ -92,13 +109,11 @@ impl Compatibility {
             Level::Full => (true, true, false),
             Level::FullTransitive => (true, true, true),
         };
-        let before = if all {
-            before
-        } else {
-            before.last().map(std::slice::from_ref).unwrap_or_default()
-        };
+        let latest = before.next_back();
+        let earlier = all.then_some(before).into_iter().flatten();
         let mut conflicts = Vec::new();
-        for old in before {
+        for old in earlier.chain(latest) {
+            let old = old.borrow();
             if backward {
                 let found = read(old, new);
                 conflicts.extend(found.into_iter().map(|conflict| {

@@ -12,8 +12,9 @@ use std::sync::Arc;
 
 /// Member of the schema of a source, whose keys stand for renames that its columns do not show. Stored.
 pub const RENAMED_KEYWORD: &str = "millstream.renamed";
-/// Maximum number of versions that a chain of renames passes.
-const VERSIONS_MAX: usize = 1000;
+/// Maximum number of versions that a client can register in a subject, and that a chain of renames
+/// passes.
+pub const VERSIONS_MAX: usize = 1000;
 
 /// The part of another version that a schema takes over.
 #[derive(Clone, Copy, PartialEq, Eq)]

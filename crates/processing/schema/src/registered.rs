@@ -102,6 +102,12 @@ pub trait SchemaLookup: Send + Sync + 'static {
         None
     }
 
+    /// Returns the [fingerprint](crate::Schema::fingerprint) of the schema with this id. Only the
+    /// registry of a cluster remembers them; with the default, the caller parses the schema.
+    fn fingerprint(&self, _id: i32) -> Option<std::sync::Arc<str>> {
+        None
+    }
+
     /// Returns a version of a subject, for resolving a reference.
     fn by_version(&self, subject: &str, version: i32) -> Option<Registered>;
 

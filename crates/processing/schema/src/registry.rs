@@ -36,18 +36,11 @@ impl dyn Registry {
     /// # Errors
     /// `Incompatible`.
     pub fn find_or_check(&self, subject: &str, schema: &Schema) -> Result<Option<i32>, Error> {
-        let fingerprint = schema.fingerprint();
-        let mut before = Vec::new();
-        for (version, id) in self.version_ids(subject).into_iter().rev() {
-            let registered = self.by_version(subject, version);
-            match registered.and_then(|registered| Schema::of(&registered, self).ok()) {
-                Some(same) if same.fingerprint() == fingerprint => return Ok(Some(id)),
-                other => before.extend(other),
-            }
+        if let Some((_, id)) = schema.versions_in(subject, self).next_back() {
+            return Ok(Some(id));
         }
-        before.reverse();
         let level = self.level(subject);
-        let compatibility = Compatibility::check(level, schema, &before);
+        let compatibility = Compatibility::check_in(level, schema, subject, self);
         if compatibility.is_compatible() {
             return Ok(None);
         }

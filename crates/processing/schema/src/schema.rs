@@ -121,6 +121,24 @@ impl Schema {
         Ok(schema)
     }
 
+    /// Returns number and id of each version of a subject that is this schema, oldest first.
+    pub fn versions_in<'a>(
+        &self,
+        subject: &'a str,
+        lookup: &'a dyn SchemaLookup,
+    ) -> impl DoubleEndedIterator<Item = (i32, i32)> + use<'a> {
+        let own = self.fingerprint();
+        let versions = lookup.version_ids(subject).into_iter();
+        versions.filter(move |(version, id)| match lookup.fingerprint(*id) {
+            Some(known) => *known == own,
+            None => Self::at(subject, *version, lookup).is_some_and(|it| it.fingerprint() == own),
+        })
+    }
+
+    pub(crate) fn at(subject: &str, version: i32, lookup: &dyn SchemaLookup) -> Option<Self> {
+        Self::of(&lookup.by_version(subject, version)?, lookup).ok()
+    }
+
     #[must_use]
     pub const fn schema_type(&self) -> SchemaType {
         self.schema_type

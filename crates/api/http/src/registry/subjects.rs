@@ -18,6 +18,7 @@ use millstream_metadata::{
     Error as MetadataError, Image, Schema as StoredSchema, SchemaReference, SchemaVersion, Subject,
 };
 use millstream_operations::SchemasError;
+use millstream_schema::lineage::VERSIONS_MAX;
 use millstream_schema::{Compatibility, Level, Reference, Schema, SchemaType};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -440,15 +441,6 @@ async fn referenced_by(
     ))
 }
 
-/// Finds the version of the subject with an equivalent schema, regardless of formatting.
-fn find_equivalent(node: &Node, image: &Image, name: &str, schema: &Schema) -> Option<(i32, i32)> {
-    let stored = image.subject(name)?;
-    stored
-        .live()
-        .find(|(_, state)| is_equivalent(node, state.id, schema))
-        .map(|(number, state)| (number, state.id))
-}
-
 fn is_equivalent(node: &Node, id: i32, schema: &Schema) -> bool {
     let registered = node.lookup.by_id(id);
     registered
@@ -471,7 +463,7 @@ async fn find(
     }
     find_subject(&image, &name)?;
     let schema = parse_schema(&node, &caller, &body)?;
-    let found = find_equivalent(&node, &image, &name, &schema);
+    let found = schema.versions_in(&name, &*node.lookup).next();
     require_version(&image, &caller, &name, found.map(|(number, _)| number))?;
     let (number, id) = found.ok_or_else(|| {
         RegistryError::new(40403, format!("schema not found in subject {name:?}"))
@@ -489,16 +481,17 @@ fn level(image: &Image, name: &str) -> Level {
     word.parse().unwrap_or_default()
 }
 
-/// Existing versions of the subject, oldest first.
-fn live_schemas(node: &Node, image: &Image, name: &str) -> Vec<Schema> {
-    let stored = image.subject(name);
-    let ids = stored
-        .iter()
-        .flat_map(|stored| stored.live())
-        .map(|(_, state)| state.id);
-    ids.filter_map(|id| node.lookup.by_id(id))
-        .filter_map(|registered| Schema::of(&registered, &*node.lookup).ok())
-        .collect()
+/// Refuses a further version of a full subject. Imports and deployments can exceed the limit, so
+/// that none of them stops.
+fn check_room(image: &Image, name: &str) -> Result<(), RegistryError> {
+    let count = image.subject(name).map_or(0, |stored| stored.live().count());
+    if count < VERSIONS_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "subject {name:?} has {count} versions, and the limit is {VERSIONS_MAX}: delete old ones with DELETE /subjects/{name}/versions/NUMBER; their records stay readable"
+    );
+    Err(RegistryError::new(42201, message))
 }
 
 fn identifiers(node: &Node, id: i32) -> RegistryResult<Value> {
@@ -546,15 +539,12 @@ async fn register(
     }
     for _ in 0..REGISTER_ATTEMPTS_MAX {
         let image = node.schemas.image();
-        if let Some((_, id)) = find_equivalent(&node, &image, &name, &schema) {
+        if let Some((_, id)) = schema.versions_in(&name, &*node.lookup).next() {
             return identifiers(&node, id);
         }
         check_defaults(&schema)?;
-        let compatibility = Compatibility::check(
-            level(&image, &name),
-            &schema,
-            &live_schemas(&node, &image, &name),
-        );
+        check_room(&image, &name)?;
+        let compatibility = Compatibility::check_in(level(&image, &name), &schema, &name, &*node.lookup);
         if !compatibility.is_compatible() {
             let message = format!(
                 "schema being registered is incompatible with an earlier schema for subject {name:?}: {}",
@@ -662,11 +652,7 @@ async fn check_all(
     check_defaults(&schema)?;
     find_subject(&image, &name)?;
     Ok(compatibility_json(
-        &Compatibility::check(
-            level(&image, &name),
-            &schema,
-            &live_schemas(&node, &image, &name),
-        ),
+        &Compatibility::check_in(level(&image, &name), &schema, &name, &*node.lookup),
         flags.verbose,
     ))
 }

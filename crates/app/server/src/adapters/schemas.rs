@@ -19,8 +19,12 @@ use millstream_schema::{
 };
 use millstream_task::Error;
 use millstream_types::ErrorKind;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+
+/// Number of new fingerprints after which those of deleted schemas are forgotten.
+const PRUNE_INTERVAL: usize = 1024;
 
 /// Schema registry of the cluster.
 #[derive(Clone)]
@@ -75,6 +79,10 @@ impl SchemaLookup for QuorumSchemas {
         self.now().by_id(id)
     }
 
+    fn fingerprint(&self, id: i32) -> Option<Arc<str>> {
+        self.now().fingerprint(id)
+    }
+
     fn version_ids(&self, subject: &str) -> Vec<(i32, i32)> {
         self.now().version_ids(subject)
     }
@@ -114,6 +122,26 @@ impl SchemaLookup for ImageSchemas {
             registered(image, name, version, id)
         };
         image.subjects().iter().find_map(find)
+    }
+
+    fn fingerprint(&self, id: i32) -> Option<Arc<str>> {
+        /// Fingerprints by the address of their schema, because an import can give an id to another
+        /// one. The weak pointer keeps the address from being used again.
+        type Known = BTreeMap<usize, (Weak<StoredSchema>, Arc<str>)>;
+        static KNOWN: Mutex<Known> = Mutex::new(BTreeMap::new());
+        let stored = self.0.schema(id)?;
+        let address = Arc::as_ptr(stored).addr();
+        if let Some((_, fingerprint)) = KNOWN.lock().get(&address) {
+            return Some(fingerprint.clone());
+        }
+        let schema = Schema::of(&registered(&self.0, "", 0, id)?, self).ok()?;
+        let fingerprint = Arc::<str>::from(schema.fingerprint());
+        let mut known = KNOWN.lock();
+        if known.len().is_multiple_of(PRUNE_INTERVAL) {
+            known.retain(|_, (schema, _)| schema.strong_count() > 0);
+        }
+        known.insert(address, (Arc::downgrade(stored), fingerprint.clone()));
+        Some(fingerprint)
     }
 
     fn version_ids(&self, subject: &str) -> Vec<(i32, i32)> {
@@ -158,9 +186,10 @@ impl SchemaRegistry for QuorumSchemas {
         schema_type: SchemaType,
         text: &str,
     ) -> Result<i32, OperatorError> {
-        let subject = subject(&self.0.image(), name);
+        let now = self.now();
+        let subject = subject(&now.0, name);
         let failed = |error| registration_error(name, error);
-        match subject.registration(self, schema_type, text)? {
+        match subject.registration(&now, schema_type, text)? {
             Registration::Keep(id) => return Ok(id),
             Registration::Move(version) => {
                 let deleted = self.delete_version(name, Some(version), false).await;
@@ -172,7 +201,7 @@ impl SchemaRegistry for QuorumSchemas {
         let request = Register {
             subject: name.to_owned(),
             schema,
-            checked_against: Some(subject.versions.last().map(|latest| latest.version)),
+            checked_against: Some(subject.latest),
         };
         Ok(self.ask(request).await.map_err(failed)?.id)
     }
@@ -247,14 +276,11 @@ fn level(image: &Image, subject: &str) -> Level {
 }
 
 fn subject<'a>(image: &Image, name: &'a str) -> Subject<'a> {
-    let stored = image.subject(name);
-    let live = stored.iter().flat_map(|stored| stored.live());
+    let latest = image.subject(name).and_then(|stored| stored.latest());
     Subject {
         name,
         level: level(image, name),
-        versions: live
-            .filter_map(|(version, state)| registered(image, name, version, state.id))
-            .collect(),
+        latest: latest.map(|(version, _)| version),
     }
 }
 
