@@ -26,6 +26,9 @@ use std::time::Duration;
 const BATCH_BYTES: usize = 1 << 20;
 /// Minimum interval between batches that are not full. A single change does not wait.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
+/// Time for each table of the source during which a batch takes further chunks. Each batch costs a
+/// position of all tables, so a batch for each chunk would cost the square of their number.
+const CHUNKS_TIME_PER_TABLE: Duration = Duration::from_millis(2);
 /// Minimum interval between two checks of the catalog.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum ratio of that interval to the duration of a check, which limits the database's load.
@@ -212,10 +215,20 @@ impl<D: Database> Session<D> {
         }
         self.start_repairs();
         self.advance_barrier().await?;
-        if self.advance_snapshots().await?.is_continue() {
-            self.follow_log().await?;
+        // Reading a topic commits the earlier batches, which must not split a transaction.
+        let tables = if self.changes == 0 { self.captures.len() } else { 0 };
+        let chunks_end = (self.next_check).min(self.elapsed() + CHUNKS_TIME_PER_TABLE * tables as u32);
+        if self.snapshots.may_serve_check() && self.serve_check().await?.is_break() {
+            return Ok(self.take_batch());
         }
-        Ok(self.take_batch())
+        loop {
+            if self.advance_snapshots().await?.is_continue() {
+                self.follow_log(chunks_end).await?;
+            }
+            if self.elapsed() >= chunks_end.min(self.next_check) || !self.takes_another_chunk() {
+                return Ok(self.take_batch());
+            }
+        }
     }
 
     /// Passes a barrier once the returned batches have all rows before it, and marks the next one.
@@ -242,12 +255,14 @@ impl<D: Database> Session<D> {
     }
 
     /// Applies events until the batch is full, the log has no more, or other work is due.
-    async fn follow_log(&mut self) -> Result<(), OperatorError> {
+    /// Changes wait until `chunks_end` for the marker of a chunk.
+    async fn follow_log(&mut self, chunks_end: Duration) -> Result<(), OperatorError> {
         let deadline = self.next_check.min(self.next_chunk());
         // In a backlog every full batch ends inside a transaction, where the task cannot commit.
         let began_inside = self.changes > 0;
         while self.batch_bytes < BATCH_BYTES && !(began_inside && self.changes == 0) {
             let until = match (self.batch_bytes, self.changes) {
+                (1.., 0) if self.snapshots.awaits_marker() => self.next_batch.max(chunks_end),
                 (1.., 0) => self.next_batch,
                 _ => deadline,
             };
@@ -355,6 +370,7 @@ impl<D: Database> Session<D> {
         } else {
             None
         };
+        self.snapshots.batch.changed.insert(index);
         let capture = &mut self.captures[index];
         if let (Some(operation), Some(layout)) = (&operation, &capture.logged) {
             let count = capture.records.len();
@@ -439,6 +455,10 @@ impl<D: Database> Session<D> {
     /// Returns the batch with the position after it, and reports the progress.
     fn take_batch(&mut self) -> SourceBatch {
         self.context.handle.report(self.progress());
+        // A sweep must know of each partition that the chunks have lacked.
+        if !std::mem::take(&mut self.snapshots.batch).finished.is_empty() {
+            self.next_check = Duration::ZERO;
+        }
         let has_safe_defaults = self.context.handle.has_safe_defaults();
         let tables = (self.captures.iter()).map(|capture| {
             (

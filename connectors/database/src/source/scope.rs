@@ -1,6 +1,7 @@
 //! The tables and columns that the settings select.
 
 use super::{Table, TableName};
+use std::collections::HashSet;
 
 /// The sinks' table, which a wildcard leaves out: capturing it could feed a sink its own offsets.
 const OFFSETS_TABLE: &str = "millstream_offsets";
@@ -30,9 +31,10 @@ impl Scope {
     /// Returns the tables that are selected by name, and then the other selected ones of `existing`.
     #[must_use]
     pub fn among(&self, existing: impl IntoIterator<Item = TableName>) -> Vec<TableName> {
+        let named = HashSet::<_>::from_iter(&self.names);
         let others = existing
             .into_iter()
-            .filter(|table| self.contains(table) && !self.names.contains(table));
+            .filter(|table| !named.contains(table) && self.contains(table));
         self.names.iter().cloned().chain(others).collect()
     }
 

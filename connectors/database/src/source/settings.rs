@@ -124,12 +124,9 @@ impl Settings {
 
     pub(super) fn scope_in(&self, default_schema: &str) -> Scope {
         let table = |text| TableName::parse(text, default_schema);
-        let mut names = Vec::new();
-        for name in self.tables.texts().filter_map(table) {
-            if !names.contains(&name) {
-                names.push(name);
-            }
-        }
+        let mut names = Vec::from_iter(self.tables.texts().filter_map(table));
+        let mut seen = std::collections::HashSet::new();
+        names.retain(|name| seen.insert(name.clone()));
         let columns = self.exclude_columns.texts();
         Scope {
             names,

@@ -5,7 +5,7 @@ use super::types::Types;
 use crate::connection::quote;
 use millstream_connect::{Finding, FindingCause, OperatorError};
 use millstream_connector_database::source::{Column, Comparison, Scope, Table, TableName, Type};
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use tokio_postgres::Row;
 
 /// Tables by schemas (`$1`) and names (`$2`), with their entry in the publication `$3`. The key is
@@ -36,7 +36,8 @@ const RELATIONS: &str = "
             SELECT min(a.oid::regclass::text) FROM pg_partition_ancestors(c.oid)
             JOIN pg_class a ON a.oid = relid JOIN pg_namespace s ON s.oid = a.relnamespace
             JOIN pg_publication_tables ON schemaname = s.nspname AND tablename = a.relname
-            WHERE pubname = $3::text AND a.oid <> c.oid) END
+            WHERE pubname = $3::text AND a.oid <> c.oid) END,
+        c.relispartition
     FROM unnest($1::text[], $2::text[]) wanted(schema, name)
     JOIN pg_namespace n ON n.nspname = wanted.schema
     JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = wanted.name::name,
@@ -110,6 +111,7 @@ pub(super) struct Relation {
     pub has_full_identity: bool,
     /// Not set with [`Self::generated`] from PostgreSQL 18, which then refuses updates.
     pub allows_full_identity: bool,
+    is_partition: bool,
     /// `pg_class.relkind`.
     kind: String,
     /// The table or one of its partitions, if it is unlogged.
@@ -181,11 +183,12 @@ impl Relation {
     pub fn problem(&self, selected: &[Self]) -> Option<Finding> {
         let name = &self.table.name;
         let is_parent = |other: &&Self| other.oid != self.oid && other.tree.contains(&self.oid);
+        let parents = if self.is_partition { selected } else { &[] };
         Some(if !matches!(self.kind.as_str(), "r" | "p") {
             Finding::error(format!(
                 "{name} is not a table, and only tables have changes: replace it in `tables` by the tables that it reads"
             ))
-        } else if let Some(parent) = selected.iter().find(is_parent) {
+        } else if let Some(parent) = parents.iter().find(is_parent) {
             Finding::error(format!(
                 "table {name} is a partition of {}, whose topic gets its rows: remove one of them from `tables`",
                 parent.table.name
@@ -290,10 +293,10 @@ impl Catalog {
                     .await?
             }
         };
+        let limits = limits.iter().map(|row| Ok((get(row, 0)?, row)));
+        let limits: HashMap<u32, &Row> = limits.collect::<Result<_, OperatorError>>()?;
         for relation in &mut relations {
-            let is_own = |row: &&Row| get::<u32>(row, 0).is_ok_and(|oid| oid == relation.oid);
-            let limits = limits.iter().find(is_own);
-            self.limit(relation, limits)?;
+            self.limit(relation, limits.get(&relation.oid).copied())?;
         }
         Ok(relations)
     }
@@ -431,6 +434,7 @@ fn relation(row: &Row) -> Result<Relation, OperatorError> {
         has_row_security: get(row, 25)?,
         is_owned: get(row, 26)?,
         published_ancestor: get(row, 29)?,
+        is_partition: get(row, 30)?,
         misfit: None,
     })
 }

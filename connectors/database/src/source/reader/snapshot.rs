@@ -3,7 +3,7 @@
 mod check;
 mod keyless;
 
-use super::Session;
+use super::{BATCH_BYTES, Session};
 use crate::source::capture::Capture;
 use crate::source::encoder::Target;
 use crate::source::marks::{Mark, UNCHANGED, key_hash};
@@ -12,7 +12,7 @@ use crate::source::sweep::Sweep;
 use crate::source::{Chunk, ChunkRequest, Database, Row, Table, Type};
 use millstream_connect::{OperatorError, SourceFailure};
 use millstream_record::Columns;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +42,21 @@ pub(super) struct Snapshots {
     chunk: Option<PendingChunk>,
     sweep: Option<PendingSweep>,
     pub requests: check::Requests,
+    pub batch: BatchChunks,
+}
+
+/// The facts that decide whether the current batch takes another chunk.
+#[derive(Default)]
+pub(super) struct BatchChunks {
+    /// Size of the chunks that were read.
+    bytes: usize,
+    /// The captures that have changes in the batch.
+    pub changed: BTreeSet<usize>,
+    /// The captures whose last rows are in the batch. Their sweeps wait for the next one.
+    pub finished: BTreeSet<usize>,
+    /// Set if a snapshot has begun, of which joins must learn before it ends, or if a sweep
+    /// must find the batch's records in its topic.
+    pub must_end: bool,
 }
 
 /// A chunk that waits for its marker.
@@ -100,6 +115,18 @@ impl Snapshots {
         }
     }
 
+    pub fn may_serve_check(&self) -> bool {
+        self.sweep.is_none() && !self.has_open_cursor()
+    }
+
+    fn has_open_cursor(&self) -> bool {
+        self.chunk.as_ref().is_some_and(|it| it.prefix.is_some())
+    }
+
+    pub const fn awaits_marker(&self) -> bool {
+        self.chunk.is_some()
+    }
+
     pub fn discard_chunk(&mut self, capture: usize) {
         if let Some(pending) = self.chunk_of(capture) {
             pending.chunk = None;
@@ -114,6 +141,7 @@ impl Snapshots {
 
 impl<D: Database> Session<D> {
     pub(super) fn restart_snapshot(&mut self, index: usize) {
+        self.snapshots.batch.must_end = true;
         self.captures[index].position.restart();
         self.captures[index].written = None;
         self.captures[index].unchanged = None;
@@ -136,6 +164,7 @@ impl<D: Database> Session<D> {
             return Ok(());
         }
         self.snapshots.discard_chunk(index);
+        self.snapshots.batch.must_end = true;
         self.snapshots.sweep = Some(PendingSweep {
             capture: index,
             sweep: Sweep::new(self.captures[index].output, None),
@@ -187,27 +216,46 @@ impl<D: Database> Session<D> {
         }
     }
 
-    /// Reads a chunk or continues a sweep, while the batch is empty. Returns `Break` if the log must
-    /// wait.
+    /// Returns whether the batch can go on with [`Self::advance_snapshots`].
+    pub(super) fn takes_another_chunk(&self) -> bool {
+        let batch = &self.snapshots.batch;
+        // The marks of a chunk come from the topic, which lacks the changes of the batch.
+        let can_be_marked = |index: usize| {
+            self.captures[index].written.is_some() || !batch.changed.contains(&index)
+        };
+        !batch.must_end
+            && self.batch_bytes + batch.bytes < BATCH_BYTES
+            && self.batch.failures.is_empty()
+            && self.batch.notice.is_none()
+            && (self.snapshots.sweep.is_some()
+                || self.snapshots.has_open_cursor()
+                || self.due_table().is_some_and(can_be_marked))
+    }
+
+    /// Returns the index of the capture whose snapshot goes on now.
+    fn due_table(&self) -> Option<usize> {
+        let Snapshots { batch, chunk, retry_at, turn, .. } = &self.snapshots;
+        let now = self.elapsed();
+        if chunk.is_some() || self.changes > 0 || now < *retry_at {
+            return None;
+        }
+        let count = self.captures.len();
+        let mut indexes = (0..count).map(|step| (turn + step) % count);
+        indexes.find(|index| {
+            self.captures[*index].chunk_due().is_some_and(|due| due <= now)
+                && !batch.finished.contains(index)
+        })
+    }
+
+    /// Reads a chunk or continues a sweep, while the batch is empty or takes another chunk. Returns
+    /// `Break` if the log must wait.
     pub(super) async fn advance_snapshots(&mut self) -> Result<ControlFlow<()>, OperatorError> {
         if let Some(pending) = self.snapshots.chunk.take_if(|it| it.prefix.is_some()) {
             self.copy_piece(pending).await?;
             return Ok(Break(()));
         }
-        if self.snapshots.sweep.is_none() && self.serve_check().await?.is_break() {
-            return Ok(Break(()));
-        }
-        let count = self.captures.len();
-        let now = self.elapsed();
         if self.snapshots.sweep.is_none()
-            && self.next_chunk() <= now
-            && let Some(index) = (0..count)
-                .map(|step| (self.snapshots.turn + step) % count)
-                .find(|index| {
-                    self.captures[*index]
-                        .chunk_due()
-                        .is_some_and(|due| due <= now)
-                })
+            && let Some(index) = self.due_table()
         {
             self.advance_table(index).await?;
         }
@@ -226,6 +274,7 @@ impl<D: Database> Session<D> {
             if pending.truncate.is_none() {
                 note_stale_keys(capture, &mut keys);
             }
+            self.snapshots.batch.must_end |= !keys.is_empty();
             for key in keys {
                 self.encoder
                     .tombstone(&mut capture.records, &key, self.time);
@@ -287,6 +336,7 @@ impl<D: Database> Session<D> {
             return Ok(());
         };
         let bytes: usize = chunk.rows.iter().map(Row::bytes).sum();
+        self.snapshots.batch.bytes += bytes;
         let fitting = (CHUNK_BYTES_MAX / 2 * chunk.rows.len()).checked_div(bytes);
         self.snapshots.rows_max = fitting.map(|rows| rows.clamp(1, CHUNK_ROWS_MAX));
         let table = layout.table.clone();
@@ -399,8 +449,7 @@ impl<D: Database> Session<D> {
                 if chunk.last_key.is_none() {
                     self.captures[index].position.finish_rows();
                     self.captures[index].remove_copy().await;
-                    // The sweep must know of each partition that the chunks have lacked.
-                    self.next_check = Duration::ZERO;
+                    self.snapshots.batch.finished.insert(index);
                 }
                 match (chunk.last_key, id) {
                     (None, None) => Stage::Done,

@@ -32,7 +32,8 @@ impl<D: Database> Session<D> {
         is_first: bool,
     ) -> Result<(), OperatorError> {
         let tables = self.database.tables().await?;
-        let find = |name: &TableName| tables.iter().find(|found| name_of(found) == name);
+        let by_name: HashMap<_, _> = tables.iter().map(|found| (name_of(found), found)).collect();
+        let find = |name: &TableName| by_name.get(name).copied();
         let excluded = self.scope.excluded_columns.iter().filter(|_| is_first);
         let required = (self.scope.names.iter()).chain(excluded.filter_map(|it| it.0.as_ref()));
         for name in required.filter(|name| !positions.contains_key(&name.to_string())) {
@@ -329,6 +330,7 @@ impl<D: Database> Session<D> {
                 ..self.opening(&table.name, Some(&table))
             };
             self.snapshots.discard_chunk(index);
+            self.snapshots.batch.must_end = true;
             self.captures[index] = Capture::open(&self.context, opening).await?;
         }
         let capture = &mut self.captures[index];
@@ -415,6 +417,7 @@ impl<D: Database> Session<D> {
         let index = self.captures.len();
         self.by_name.insert(capture.name.clone(), index);
         self.captures.push(capture);
+        self.snapshots.batch.must_end = true;
         Ok(index)
     }
 }

@@ -114,6 +114,7 @@ impl<D: Database> Session<D> {
                 return Err(OperatorError::new(ErrorKind::Timeout, message));
             }
         };
+        self.snapshots.batch.bytes += piece.rows.iter().map(Row::bytes).sum::<usize>();
         let is_last = piece.last_key.is_none();
         if !is_written {
             if !self.write_piece(index, &piece, prefix).await? {
