@@ -194,7 +194,9 @@ impl Server {
         match (error.kind(), self.address.uses_files()) {
             _ if is_tls => (ErrorKind::Invalid, tls_reason(error)),
             // The driver does not export the type of this error.
-            _ if error.to_string().contains("max_allowed_packet") => (ErrorKind::Invalid, self.long_packet()),
+            _ if error.to_string().contains("max_allowed_packet") => {
+                (ErrorKind::Invalid, self.long_packet())
+            }
             (io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied, true) => (
                 ErrorKind::Invalid,
                 format!("{error}; check that the node can read the files of ssl-ca or `tls`"),

@@ -92,16 +92,22 @@ impl Reader {
                 }
             }
             Step::Finish(run, end) => self.finish(run, end).await?,
-            Step::Sweep(mut sweeps, barrier) => match sweeps.last_mut() {
-                Some((topic, sweep)) => {
+            Step::Sweep(sweeps, barrier) if sweeps.is_empty() => {
+                self.await_interval(barrier).await?
+            }
+            Step::Sweep(mut sweeps, barrier) => {
+                // A batch costs the position of all streams, so one without tombstones goes on.
+                while batch.outputs.is_empty()
+                    && let Some((topic, sweep)) = sweeps.last_mut()
+                {
                     match sweep.next(&self.session.context.handle).await? {
+                        Some(keys) if keys.is_empty() => {}
                         Some(keys) => batch.outputs.push(tombstones(*topic, &keys)),
                         None => drop(sweeps.pop()),
                     }
-                    Step::Sweep(sweeps, barrier)
                 }
-                None => self.await_interval(barrier).await?,
-            },
+                Step::Sweep(sweeps, barrier)
+            }
             Step::Retry(error) => self.retry(error).await?,
         };
         self.session.report();

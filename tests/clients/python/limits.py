@@ -8,10 +8,12 @@ import json
 import os
 import re
 import socket
+import subprocess
 import sys
 import threading
 import time
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import requests
 from command_line import KAFKA, URL, equal, eventually, parsed, run, sql
@@ -180,6 +182,90 @@ def references():
         register(f"chain-{level}", schema, references=named)
     schema, named = link(17)
     return refused("/subjects/chain-17/versions", {"schema": json.dumps(schema), "references": named})
+
+
+@case("Versions of a subject", "1,000", r"limit is 1000\b")
+def versions():
+    for number in range(1000):
+        register("versions", record("R") | {"doc": str(number)})
+    METER.restart()
+    register("versions", record("R") | {"doc": "500"})
+    return refused("/subjects/versions/versions", {"schema": json.dumps(record("R"))})
+
+
+def database(engine, statements):
+    """Runs statements in the database of an engine, and returns their rows."""
+    url = urlsplit(NODE["databases"][engine])
+    if engine == "postgres":
+        client = ["psql", "-XqAt", "-v", "ON_ERROR_STOP=1", url.geturl()]
+    else:
+        client = ["mariadb", "--no-defaults", "-BN", "-h", url.hostname, f"-P{url.port}", "-uroot", url.path[1:]]
+    environment = os.environ | {"MYSQL_PWD": url.password}
+    done = subprocess.run(client, input=statements, capture_output=True, text=True, env=environment, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
+
+
+def source(engine, name, tables):
+    return f"connector create {name} --type {engine}-cdc --set url={NODE['databases'][engine]} --set tables={tables}"
+
+
+def until_described(name, text):
+    """Returns the lines of a connector's description that contain a text, once it has one."""
+    return eventually(lambda: "".join(it for it in run(f"connector describe {name}").splitlines() if text in it))
+
+
+def blob(engine, size):
+    """Returns the type and the expression of bytes."""
+    return ("bytea", f"repeat('x', {size})::bytea") if engine == "postgres" else ("longblob", f"repeat('x', {size})")
+
+
+def capture_blob(engine, name, size, *, is_logged, session=""):
+    """Returns the refusal of a value that is inserted before or after the start of its source."""
+    kind, value = blob(engine, size)
+    insert = f"{session} INSERT INTO {name} VALUES (7, {value})"
+    database(engine, f"CREATE TABLE {name} (id int PRIMARY KEY, body {kind}); {'' if is_logged else insert}")
+    run(f"{source(engine, name, name)} --no-wait")
+    if is_logged:
+        run(f"wait connector/{name}")
+        database(engine, insert)
+    refusal = until_described(name, "exceeds")
+    run(f"connector delete {name} --yes")
+    return refusal
+
+
+ROW = ("Captured row", "32 MiB", r'id=7: column "body".* 33554432 bytes.*node\.memory\.bytes')
+EVENT = ("Event of MySQL's binlog", "128 MiB", r"\b134217728 bytes.*node\.memory\.bytes")
+
+
+@case(*ROW)
+def postgres_snapshot():
+    return capture_blob("postgres", "pg_copied", 250_000_000, is_logged=False)
+
+
+@case(*ROW)
+def postgres_log():
+    return capture_blob("postgres", "pg_logged", 250_000_000, is_logged=True)
+
+
+@case(*ROW)
+def mysql_snapshot():
+    return capture_blob("mysql", "my_copied", 150_000_000, is_logged=False, session="SET sql_log_bin = 0;")
+
+
+@case(*ROW)
+def mysql_log():
+    return capture_blob("mysql", "my_logged", 50_000_000, is_logged=True)
+
+
+@case(*EVENT)
+def binlog_event():
+    return capture_blob("mysql", "my_event", 150_000_000, is_logged=True)
+
+
+@case(*EVENT)
+def compressed_binlog_event():
+    return capture_blob("mysql", "my_packed", 150_000_000, is_logged=True, session="SET GLOBAL log_bin_compress = ON;")
 
 
 def put_events(*data):

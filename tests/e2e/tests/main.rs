@@ -39,6 +39,7 @@ mod kcat;
 mod kept_history;
 mod lab;
 mod lake;
+mod limits;
 mod link;
 mod link_clients;
 mod listeners;

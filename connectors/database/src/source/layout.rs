@@ -120,11 +120,18 @@ impl Layout {
                 "has {bytes} bytes as text, so the row exceeds the limit of {} bytes, a sixteenth of node.memory.bytes (raise that, or add the column to `exclude_columns`)",
                 limit.0
             ),
-            _ => format!("is {}, expected {}", shown(bad.row, bad.column), bad.unfit.0),
+            _ => format!(
+                "is {}, expected {}",
+                shown(bad.row, bad.column),
+                bad.unfit.0
+            ),
         };
         SourceFailure {
             place: self.place(bad.row),
-            message: format!("column {:?} of type {} {problem}", column.name, column.native),
+            message: format!(
+                "column {:?} of type {} {problem}",
+                column.name, column.native
+            ),
             raw: Bytes::from(serde_json::Value::Object(texts.collect()).to_string()),
         }
     }
@@ -148,7 +155,9 @@ impl Layout {
                 value => value,
             };
             match (value, self.format, &column.kind) {
-                (Value::TooLarge(..), ..) => return Err(BadValue::new(row, at, Unfit("a smaller value"))),
+                (Value::TooLarge(..), ..) => {
+                    return Err(BadValue::new(row, at, Unfit("a smaller value")));
+                }
                 (Value::Text(text), ..) => self.value(at, text, out).map_err(|unfit| BadValue {
                     row,
                     column: at,

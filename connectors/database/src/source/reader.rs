@@ -216,8 +216,13 @@ impl<D: Database> Session<D> {
         self.start_repairs();
         self.advance_barrier().await?;
         // Reading a topic commits the earlier batches, which must not split a transaction.
-        let tables = if self.changes == 0 { self.captures.len() } else { 0 };
-        let chunks_end = (self.next_check).min(self.elapsed() + CHUNKS_TIME_PER_TABLE * tables as u32);
+        let tables = if self.changes == 0 {
+            self.captures.len()
+        } else {
+            0
+        };
+        let chunks_end =
+            (self.next_check).min(self.elapsed() + CHUNKS_TIME_PER_TABLE * tables as u32);
         if self.snapshots.may_serve_check() && self.serve_check().await?.is_break() {
             return Ok(self.take_batch());
         }
@@ -456,7 +461,10 @@ impl<D: Database> Session<D> {
     fn take_batch(&mut self) -> SourceBatch {
         self.context.handle.report(self.progress());
         // A sweep must know of each partition that the chunks have lacked.
-        if !std::mem::take(&mut self.snapshots.batch).finished.is_empty() {
+        if !std::mem::take(&mut self.snapshots.batch)
+            .finished
+            .is_empty()
+        {
             self.next_check = Duration::ZERO;
         }
         let has_safe_defaults = self.context.handle.has_safe_defaults();

@@ -75,7 +75,8 @@ impl Binlog {
             return Ok(false);
         };
         let header = event.header();
-        let entry = Entry::parse(&event, self.server.packet_bytes_max()).map_err(|it| self.undecodable(&event, it))?;
+        let entry = Entry::parse(&event, self.server.packet_bytes_max())
+            .map_err(|it| self.undecodable(&event, it))?;
         let transactions = &mut self.transactions;
         if self.has_format && !matches!(entry, Entry::Rotate { .. } | Entry::Format) {
             transactions.cursor.advance(header.log_pos());

@@ -22,7 +22,11 @@ pub(super) struct Changes {
 
 impl Changes {
     /// Returns `None` if the rows lack columns or parts of values.
-    pub fn new(rows: Box<Rows>, layout: Arc<Layout>, bytes_max: usize) -> Result<Option<Self>, Malformed> {
+    pub fn new(
+        rows: Box<Rows>,
+        layout: Arc<Layout>,
+        bytes_max: usize,
+    ) -> Result<Option<Self>, Malformed> {
         let images = rows.format.images(rows.event.data(), bytes_max)?;
         if !images.has_all_columns {
             return Ok(None);
@@ -44,7 +48,11 @@ impl Changes {
         }))
     }
 
-    pub fn next(&mut self, zero_dates: &mut ZeroDates, limit: RowLimit) -> Result<Option<Change>, Malformed> {
+    pub fn next(
+        &mut self,
+        zero_dates: &mut ZeroDates,
+        limit: RowLimit,
+    ) -> Result<Option<Change>, Malformed> {
         if self.unread_bytes == 0 {
             return Ok(None);
         }

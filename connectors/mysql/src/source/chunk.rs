@@ -50,17 +50,28 @@ impl SelectList {
                 (Shape::Binary, true) | (Shape::Geometry, _) => 2,
                 _ => return None,
             };
-            Some((at, format!("{factor} * IFNULL(LENGTH({}), 0)", expressions[at])))
+            Some((
+                at,
+                format!("{factor} * IFNULL(LENGTH({}), 0)", expressions[at]),
+            ))
         };
         let values = (0..table.columns.len()).filter(|at| !table.key.contains(at));
         let (large, sizes): (Vec<usize>, Vec<String>) = values.filter_map(size).unzip();
         let total = sizes.join(" + ");
         for (at, size) in large.iter().zip(sizes) {
-            let exceeds = format!("{size} > {} AND {total} > {}", RowLimit::SMALL_VALUE_BYTES, limit.0);
+            let exceeds = format!(
+                "{size} > {} AND {total} > {}",
+                RowLimit::SMALL_VALUE_BYTES,
+                limit.0
+            );
             expressions[*at] = format!("IF({exceeds}, NULL, {})", expressions[*at]);
             expressions.push(size);
         }
-        Self { expressions, large, limit }
+        Self {
+            expressions,
+            large,
+            limit,
+        }
     }
 }
 
@@ -122,7 +133,14 @@ impl Cursor for Scan {
             self.server.error(&action, &error)
         })?;
         let mut zero_dates = self.zero_dates.lock().await;
-        Ok(values.map(|values| convert(&values.unwrap(), &self.described, &self.select, &mut zero_dates)))
+        Ok(values.map(|values| {
+            convert(
+                &values.unwrap(),
+                &self.described,
+                &self.select,
+                &mut zero_dates,
+            )
+        }))
     }
 }
 
@@ -208,7 +226,12 @@ fn key_literal(described: &Described, column: usize, value: &Value) -> String {
     }
 }
 
-fn convert(values: &[Value], described: &Described, select: &SelectList, zero_dates: &mut ZeroDates) -> Row {
+fn convert(
+    values: &[Value],
+    described: &Described,
+    select: &SelectList,
+    zero_dates: &mut ZeroDates,
+) -> Row {
     let mut cells = Cells {
         row: Row::with_capacity(values.len(), 24 * values.len()),
         table: &described.table,
@@ -249,7 +272,9 @@ fn convert(values: &[Value], described: &Described, select: &SelectList, zero_da
         // A size without a known form must not turn the value into a null.
         let bytes = mysql_async::from_value_opt(size.clone()).unwrap_or(usize::MAX);
         if values[*at] == Value::NULL && bytes > 0 {
-            cells.row.set(*at, source::Value::TooLarge(bytes, select.limit));
+            cells
+                .row
+                .set(*at, source::Value::TooLarge(bytes, select.limit));
         }
     }
     cells.row

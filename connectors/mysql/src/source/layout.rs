@@ -208,7 +208,11 @@ impl Field {
     }
 
     const fn text_bytes(&self, bytes: usize) -> usize {
-        if self.charset.is_some() { bytes } else { 2 * bytes }
+        if self.charset.is_some() {
+            bytes
+        } else {
+            2 * bytes
+        }
     }
 
     /// The binlog omits the padding. A query omits it from `CHAR`, and returns that of `BINARY`.

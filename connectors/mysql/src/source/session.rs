@@ -17,8 +17,8 @@ use async_trait::async_trait;
 use millstream_connect::OperatorError;
 use millstream_connector_database::source::doubt::{CASCADE, DROPPED_PARTITION};
 use millstream_connector_database::source::{
-    Change, Chunk, ChunkRequest, Context, Database, Event, Refused, RowLimit, Settings, Status, Table,
-    TableName, json,
+    Change, Chunk, ChunkRequest, Context, Database, Event, Refused, RowLimit, Settings, Status,
+    Table, TableName, json,
 };
 use millstream_runtime::Clock;
 use millstream_types::ErrorKind;
@@ -227,11 +227,21 @@ impl Database for Session {
         let Client { server, conn, .. } = &mut self.client;
         let rows = match own {
             Some(own) => {
-                let scan = chunk::Scan::open(own, described.clone(), self.scanned_dates.clone(), self.row_limit);
+                let scan = chunk::Scan::open(
+                    own,
+                    described.clone(),
+                    self.scanned_dates.clone(),
+                    self.row_limit,
+                );
                 server.limited(CHUNK_TIMEOUT, scan).await
             }
             None => {
-                let rows = chunk::read(conn, (described, self.row_limit), request, &mut self.zero_dates);
+                let rows = chunk::read(
+                    conn,
+                    (described, self.row_limit),
+                    request,
+                    &mut self.zero_dates,
+                );
                 server.limited(CHUNK_TIMEOUT, rows).await
             }
         };

@@ -56,7 +56,9 @@ pub(super) async fn chunk(
 ) -> Result<Chunk, tokio_postgres::Error> {
     let table = request.table;
     // The alias keeps the key's names apart from those of the query's result.
-    let key = table.key_columns().map(|it| format!("t.{}", quote(&it.name)));
+    let key = table
+        .key_columns()
+        .map(|it| format!("t.{}", quote(&it.name)));
     let key = Vec::from_iter(key).join(", ");
     let after = request
         .after

@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn each_row_keeps_the_values_that_fit_however_the_bytes_arrive() {
-        let value = |bytes: u32| [&b"t"[..], &bytes.to_be_bytes(), &vec![b't'; bytes as usize]].concat();
+        let value =
+            |bytes: u32| [&b"t"[..], &bytes.to_be_bytes(), &vec![b't'; bytes as usize]].concat();
         let old = [value(20_000), value(10_000), value(8_000), b"n".to_vec()].concat();
         let new = [value(10_000), b"u".to_vec(), value(30_000), value(0)].concat();
         let update = [&b"U\0\0\0\x07O\0\x04"[..], &old, b"N\0\x04", &new].concat();
@@ -123,7 +124,11 @@ mod tests {
         for step in [1, 2, 3, 7, 4096, 1 << 20] {
             let content = shortened(&update, step);
             let Some(Message::Change {
-                operation: Operation::Update { before: Some(before), after },
+                operation:
+                    Operation::Update {
+                        before: Some(before),
+                        after,
+                    },
                 ..
             }) = decode(&content)
             else {
@@ -137,7 +142,10 @@ mod tests {
                 [0, 1, 2, 3].map(|at| after.get(at)),
                 [text(10_000), dropped(10_000), dropped(30_000), text(0)]
             );
-            assert_eq!(decode(&shortened(&[b'M'; 30_000], step)), Some(Message::Other));
+            assert_eq!(
+                decode(&shortened(&[b'M'; 30_000], step)),
+                Some(Message::Other)
+            );
         }
     }
 }

@@ -1,9 +1,7 @@
 //! Port to the schema registry, for sources that know the types of their records.
 
 use async_trait::async_trait;
-use millstream_schema::{
-    Compatibility, Level, MemorySchemas, Schema, SchemaLookup, SchemaType,
-};
+use millstream_schema::{Compatibility, Level, MemorySchemas, Schema, SchemaLookup, SchemaType};
 use millstream_task::OperatorError;
 use millstream_types::ErrorKind;
 
@@ -61,7 +59,9 @@ impl Subject<'_> {
         let compatibility = Compatibility::check_in(*level, &schema, name, lookup);
         match schema.versions_in(name, lookup).next_back() {
             // A source that repeats changes after a crash may need a schema that it has outgrown.
-            Some((version, id)) if Some(version) == self.latest || !compatibility.is_compatible() => {
+            Some((version, id))
+                if Some(version) == self.latest || !compatibility.is_compatible() =>
+            {
                 Ok(Registration::Keep(id))
             }
             Some((version, _)) => Ok(Registration::Move(version)),

@@ -234,7 +234,13 @@ impl<D: Database> Session<D> {
 
     /// Returns the index of the capture whose snapshot goes on now.
     fn due_table(&self) -> Option<usize> {
-        let Snapshots { batch, chunk, retry_at, turn, .. } = &self.snapshots;
+        let Snapshots {
+            batch,
+            chunk,
+            retry_at,
+            turn,
+            ..
+        } = &self.snapshots;
         let now = self.elapsed();
         if chunk.is_some() || self.changes > 0 || now < *retry_at {
             return None;
@@ -242,7 +248,9 @@ impl<D: Database> Session<D> {
         let count = self.captures.len();
         let mut indexes = (0..count).map(|step| (turn + step) % count);
         indexes.find(|index| {
-            self.captures[*index].chunk_due().is_some_and(|due| due <= now)
+            self.captures[*index]
+                .chunk_due()
+                .is_some_and(|due| due <= now)
                 && !batch.finished.contains(index)
         })
     }

@@ -484,7 +484,9 @@ fn level(image: &Image, name: &str) -> Level {
 /// Refuses a further version of a full subject. Imports and deployments can exceed the limit, so
 /// that none of them stops.
 fn check_room(image: &Image, name: &str) -> Result<(), RegistryError> {
-    let count = image.subject(name).map_or(0, |stored| stored.live().count());
+    let count = image
+        .subject(name)
+        .map_or(0, |stored| stored.live().count());
     if count < VERSIONS_MAX {
         return Ok(());
     }
@@ -544,7 +546,8 @@ async fn register(
         }
         check_defaults(&schema)?;
         check_room(&image, &name)?;
-        let compatibility = Compatibility::check_in(level(&image, &name), &schema, &name, &*node.lookup);
+        let compatibility =
+            Compatibility::check_in(level(&image, &name), &schema, &name, &*node.lookup);
         if !compatibility.is_compatible() {
             let message = format!(
                 "schema being registered is incompatible with an earlier schema for subject {name:?}: {}",

@@ -64,7 +64,9 @@ impl<D: Database> Session<D> {
     }
 
     /// Serves a request while the batch is empty. Returns `Break` if that has added records.
-    pub(in crate::source::reader) async fn serve_check(&mut self) -> Result<ControlFlow<()>, OperatorError> {
+    pub(in crate::source::reader) async fn serve_check(
+        &mut self,
+    ) -> Result<ControlFlow<()>, OperatorError> {
         let marked = &mut self.snapshots.requests.marked;
         if let Some((chunk, reply)) = marked.take_if(|_| self.changes == 0) {
             self.context.handle.commit().await?;

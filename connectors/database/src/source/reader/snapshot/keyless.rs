@@ -41,7 +41,9 @@ impl Prefix {
             // UTF-8 has neither of the bytes that end a value.
             self.hash = match row.get(at) {
                 Value::Text(text) => extend_hash(extend_hash(self.hash, text), &[0xff]),
-                Value::Null | Value::Unchanged | Value::TooLarge(..) => extend_hash(self.hash, &[0xfe]),
+                Value::Null | Value::Unchanged | Value::TooLarge(..) => {
+                    extend_hash(self.hash, &[0xfe])
+                }
             };
         }
     }
