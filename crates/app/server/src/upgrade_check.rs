@@ -34,6 +34,8 @@ pub enum Verdict {
     SpecRewritten,
     #[serde(rename = "state converted")]
     StateConverted,
+    #[serde(rename = "computed again")]
+    ComputedAgain,
     #[serde(rename = "starts again")]
     StartsAgain,
     #[serde(rename = "not checked")]
@@ -91,6 +93,7 @@ pub async fn of_bucket(
 }
 
 async fn check(stored: Stored) -> Result<Report, Error> {
+    let stored = std::sync::Arc::new(stored);
     let kinds = crate::kinds::registry();
     #[cfg(feature = "sql")]
     let queries = queries::Queries::new(&stored)?;

@@ -1,6 +1,7 @@
 //! The version of the rules by which stored SQL is planned.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// A *version of meaning*. Stored SQL keeps the version of its statement, so a release that changes
 /// an answer does so only for later versions. The default is that of SQL stored without one.
@@ -8,6 +9,10 @@ use serde::{Deserialize, Serialize};
 pub struct Meaning(pub i16);
 
 impl Meaning {
+    /// Like [`Self::OF_0_1`], for a stream or view from before a literal such as `1.5` was exact.
+    pub const OF_FLOAT_LITERALS: Self = Self(-3);
+    /// Like [`Self::OF_0_2`], for a stream or view that spells bytes and times as 0.1 did.
+    pub const OF_0_1: Self = Self(-2);
     /// The SQL of 0.2 and earlier, in the formats 1 and 2. See [`Self::OF_0_3`] for its places.
     pub const OF_0_2: Self = Self(-1);
     /// The SQL of 0.3, in format 3. That release stored no version, so the reader of its specs adds
@@ -19,9 +24,6 @@ impl Meaning {
     /// | plain view | `meaning` |
     /// | alert with `sql` | `meaning` |
     /// | SQL function with `sql` | `sql.meaning` |
-    ///
-    /// A deployed function gets none. The reader keeps `forms`, `semantics.has_exact_literals` and
-    /// `state.continues` of a stream, and adds none of them: the planner refuses by what they were.
     pub const OF_0_3: Self = Self(0);
     /// The meaning that SQL has in release 0.4.
     pub const FIRST: Self = Self(1);
@@ -46,6 +48,26 @@ impl Meaning {
         } else {
             Self::FIRST
         }
+    }
+
+    /// Returns the meaning of a stream or view in the format 1 or 2.
+    #[must_use]
+    pub fn of_earlier_stream(spec: &Value) -> Self {
+        let semantics = &spec["semantics"];
+        if spec["forms"] == "row" {
+            Self::OF_0_2
+        } else if semantics.get("time_zone").is_none() || semantics["has_exact_literals"] == false {
+            Self::OF_FLOAT_LITERALS
+        } else {
+            Self::OF_0_1
+        }
+    }
+
+    /// Names the releases of a meaning before the first one.
+    #[must_use]
+    pub fn earlier_release(self) -> Option<&'static str> {
+        let is_0_3 = self == Self::OF_0_3;
+        (self < Self::FIRST).then_some(if is_0_3 { "0.3" } else { "0.2 or earlier" })
     }
 
     #[must_use]

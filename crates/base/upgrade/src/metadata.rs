@@ -45,8 +45,9 @@ pub fn convert(format: u32, records: &mut Value) {
 }
 
 fn convert_spec(format: u32, kind: &str, spec: &mut Value) {
-    let meaning = json!(match format {
-        3 => Meaning::OF_0_3,
+    let meaning = json!(match (format, kind) {
+        (3, _) => Meaning::OF_0_3,
+        (_, "stream") => Meaning::of_earlier_stream(spec),
         _ => Meaning::OF_0_2,
     });
     let Some(fields) = spec.as_object_mut() else {
@@ -115,9 +116,12 @@ mod tests {
     #[test]
     fn specs_and_their_history_get_the_form_of_0_4() {
         let cases = json!([
-            [1, "stream", {"from_earliest": true}, {"start_at": "earliest", "semantics": {"meaning": -1}}],
-            [1, "stream", {"from_earliest": false, "semantics": {"has_exact_literals": true}},
-                {"start_at": "latest", "semantics": {"has_exact_literals": true, "meaning": -1}}],
+            [1, "stream", {"from_earliest": true}, {"start_at": "earliest", "semantics": {"meaning": -3}}],
+            [1, "stream", {"from_earliest": false, "semantics": {"has_exact_literals": true, "time_zone": null}},
+                {"start_at": "latest", "semantics": {"has_exact_literals": true, "time_zone": null, "meaning": -2}}],
+            [1, "stream", {"semantics": {"has_exact_literals": false, "time_zone": null}},
+                {"semantics": {"has_exact_literals": false, "time_zone": null, "meaning": -3}}],
+            [2, "stream", {"forms": "row"}, {"forms": "row", "semantics": {"meaning": -1}}],
             [3, "stream", {"functions": [{"sql": {}}, {"function": "f"}]},
                 {"functions": [{"sql": {"meaning": 0}}, {"function": "f"}], "semantics": {"meaning": 0}}],
             [4, "stream", {"query": "q"}, {"query": "q"}],

@@ -21,6 +21,17 @@ pub struct Step {
 /// The steps in the order of their releases. No layout has changed since 0.4.
 pub const STEPS: &[Step] = &[];
 
+/// State format 3 made the expiry in the address of an entry sortable. It follows the table's 2 bytes.
+const SORTABLE_EXPIRY: Step = Step {
+    layout: |_| None,
+    entry: |_, (mut address, value)| {
+        if let Some(sign) = address.get_mut(2) {
+            *sign ^= 0x80;
+        }
+        (address, value)
+    },
+};
+
 /// The steps from one layout to another, each with the layout that it starts from.
 pub struct Conversion(Vec<(&'static Step, String)>);
 
@@ -36,6 +47,14 @@ impl Conversion {
             }
         }
         (layout == to).then_some(Self(taken))
+    }
+
+    /// Returns the steps to a layout from a state of format 2, which 0.1 and 0.2 have written.
+    #[must_use]
+    pub fn from_format_2(to: &str) -> Option<Self> {
+        let mut steps = Self::find(STEPS, &layout_in_0_4(to), to)?;
+        steps.0.insert(0, (&SORTABLE_EXPIRY, String::new()));
+        Some(steps)
     }
 
     #[must_use]

@@ -105,6 +105,13 @@ impl<'a> ClosedPartition<'a> {
         })
     }
 
+    /// Returns the first offset of the log in this folder.
+    #[must_use]
+    pub fn start(&self) -> Offset {
+        let first = self.bases.first().copied().unwrap_or_default();
+        first.max(self.checkpoint.log_start)
+    }
+
     /// Returns the newest leader epoch of the log.
     #[must_use]
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {

@@ -9,6 +9,7 @@ mod changes;
 mod codec;
 mod compile;
 mod delta;
+mod earlier;
 mod expiry;
 mod failed_rows;
 mod guest;

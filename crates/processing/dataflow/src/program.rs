@@ -146,6 +146,10 @@ impl Program {
     /// Returns the hash by which release 0.4 identifies a state. It is the only proof for a state
     /// without a [`Self::layout`], so it must never change for a query that 0.4 could store.
     pub fn fingerprint(&self) -> u64 {
+        self.fingerprint_in(STATE_FORMAT)
+    }
+
+    pub(super) fn fingerprint_in(&self, format: u32) -> u64 {
         let Options {
             emit,
             lateness_ms,
@@ -153,7 +157,7 @@ impl Program {
             ..
         } = &self.options;
         let mut parts = vec![format!(
-            "{STATE_FORMAT} {emit:?} {} {retention_ms:?} {}",
+            "{format} {emit:?} {} {retention_ms:?} {}",
             lateness_ms.is_some(),
             self.tables
         )];

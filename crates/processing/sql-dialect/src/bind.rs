@@ -13,6 +13,7 @@ mod casts;
 mod chains;
 mod comparisons;
 mod conditionals;
+mod earlier;
 mod expressions;
 mod groups;
 mod inlined;

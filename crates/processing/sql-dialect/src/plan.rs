@@ -55,6 +55,7 @@ pub async fn plan_statement(
     targets: Option<&Targets>,
 ) -> Result<Planned> {
     check_meaning(Semantics::meaning_in(state))?;
+    crate::earlier::rewrite(state, &mut statement)?;
     syntax::scalar_tables::rewrite(&mut statement, state);
     let joined = names::resolve(state, &mut statement, true).await?;
     syntax::standard_sql(&mut statement).map_or(Ok(()), syntax::rewrite)?;

@@ -194,7 +194,14 @@ impl Runner {
     async fn work(&mut self) -> Result<(), Halt> {
         let version = self.kind.secrets_version(&self.deployment).await;
         *self.board.secrets_version.lock() = version;
-        let work = Box::pin(self.retry(|| self.kind.work(&self.deployment))).await?;
+        let work = Box::pin(self.retry(|| self.kind.work(&self.deployment))).await;
+        let work = match work {
+            Err(Halt::Failed(error)) if self.kind.keeps_results(&self.deployment) => {
+                Box::pin(self.retry(|| self.show_kept_state())).await?;
+                return Err(Halt::Failed(error));
+            }
+            work => work?,
+        };
         let has_shards = matches!(&work, Work::Stateful(plan) if plan.is_function_or_delay())
             && self.deployment.shards() > 1;
         if !has_shards && !matches!(work, Work::Operator(_)) {

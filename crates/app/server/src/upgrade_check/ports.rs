@@ -1,5 +1,6 @@
 //! The ports of the SQL engine over stored metadata: enough to plan a query, and not to run one.
 
+use super::stored::Stored;
 use async_trait::async_trait;
 use millstream_metadata::deployments::{SAVED_VIEW, SQL_FUNCTION};
 use millstream_metadata::{Image, Topic};
@@ -8,10 +9,10 @@ use millstream_runtime::Claimant;
 use millstream_sql::objects::PlainViewSpec;
 use millstream_sql::{Access, Meaning, Right, SavedViews, SqlFunction, SqlFunctions, SystemTable};
 use millstream_task::{
-    Bounds, CallSite, CommittedOffset, Error, Fetched, FunctionReference, FunctionRunner,
-    FunctionUse, OpenFunction, OperatorError, Producer, TopicView, Topics,
+    Bounds, CallSite, CommittedOffset, Compaction, Error, Fetched, FunctionReference,
+    FunctionRunner, FunctionUse, OpenFunction, OperatorError, Producer, TopicView, Topics,
 };
-use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -22,10 +23,18 @@ const NEEDS_NODE: &str = "only a running node can plan its SQL";
 
 /// The topics, views and functions of an image. Every use of records or guests is `Unavailable`.
 #[derive(Clone)]
-pub struct Catalog(pub Arc<Image>);
+pub struct Catalog(pub Arc<Image>, pub Arc<Stored>);
 
 fn needs_node<T>() -> Result<T, Error> {
     Err(Error::new(ErrorKind::Unavailable, NEEDS_NODE))
+}
+
+fn needs_records<T>(topic: &Topic) -> Result<T, Error> {
+    let message = format!(
+        "it is computed again if {} has all its records, and else stops; only a running node can tell",
+        topic.name
+    );
+    Err(Error::new(ErrorKind::Unavailable, message))
 }
 
 fn view(topic: &Arc<Topic>) -> TopicView {
@@ -61,8 +70,27 @@ impl Topics for Catalog {
         needs_node()
     }
 
-    async fn bounds(&self, _: TopicPartition) -> Result<Bounds, Error> {
-        needs_node()
+    async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
+        let Some(topic) = self.0.topic(partition.topic) else {
+            return needs_node();
+        };
+        let offsets = self.1.offsets(topic, partition.partition).await?;
+        let bounds = Bounds {
+            beginning: topic.beginning.offset(partition.partition),
+            log_start: offsets.start,
+            high_watermark: offsets.end,
+            leader_epoch: LeaderEpoch(0),
+        };
+        if bounds.is_truncated() && (topic.config.remote_storage_enable || topic.config.lake_enable)
+        {
+            return needs_records(topic);
+        }
+        Ok(bounds)
+    }
+
+    async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
+        let topic = self.0.topic(partition.topic);
+        (topic.filter(|it| view(it).is_compacted())).map_or(Ok(None), |it| needs_records(it))
     }
 
     async fn read(&self, _: TopicPartition, _: Offset, _: usize) -> Result<Fetched, Error> {

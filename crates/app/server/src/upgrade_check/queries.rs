@@ -23,6 +23,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 
+const NO_STATE: &str = "its SQL plans, and it has no state yet";
+
 pub struct Queries<'a> {
     stored: &'a Stored,
     session: Session,
@@ -30,8 +32,8 @@ pub struct Queries<'a> {
 }
 
 impl<'a> Queries<'a> {
-    pub fn new(stored: &'a Stored) -> Result<Self, Error> {
-        let catalog = Arc::new(Catalog(stored.image.clone()));
+    pub fn new(stored: &'a Arc<Stored>) -> Result<Self, Error> {
+        let catalog = Arc::new(Catalog(stored.image.clone(), stored.clone()));
         let engine = Arc::new(Engine::new(EngineConfig {
             topics: catalog.clone(),
             schemas: Arc::new(ImageSchemas(stored.image.clone())),
@@ -96,7 +98,7 @@ impl<'a> Queries<'a> {
         if let Some(topic) = self.stored.image.topic_named(&name) {
             for (index, _) in topic.partitions() {
                 shards.push(match self.state(topic, index).await {
-                    Ok(state) => self.compare(deployment, &plan, &state),
+                    Ok(state) => self.compare(deployment, &plan, &state).await,
                     Err(error) if error.kind == ErrorKind::Corrupt => {
                         (Verdict::Stops, format!("its state can't be read: {error}"))
                     }
@@ -104,24 +106,32 @@ impl<'a> Queries<'a> {
                 });
             }
         }
-        let without = || self.compare(deployment, &plan, &StoredState::default());
+        let without = || (Verdict::Continues, NO_STATE.to_owned());
         Ok(shards.into_iter().max().unwrap_or_else(without))
     }
 
-    fn compare(
+    async fn compare(
         &self,
         deployment: &Deployment,
         plan: &StatefulPlan,
         state: &StoredState,
     ) -> Finding {
         let (verdict, reason) = if state.fingerprint.is_empty() && state.layout_id.is_none() {
-            (Verdict::Continues, "its SQL plans, and it has no state yet")
+            (Verdict::Continues, NO_STATE)
         } else if state.fits(plan) {
             (Verdict::Continues, "its state fits")
         } else {
             match self.streams.fate(deployment, plan, state) {
                 Fate::Replaced => (Verdict::StartsAgain, "a statement has replaced it"),
                 Fate::Converted(_) => (Verdict::StateConverted, "its state has an older layout"),
+                Fate::Recomputed => match self.streams.obstacle(deployment, state).await {
+                    Ok(None) => (Verdict::ComputedAgain, "its inputs have all records"),
+                    Ok(Some(cause)) => {
+                        let reason = format!("its state is of an earlier release, and {cause}");
+                        return (Verdict::Stops, reason);
+                    }
+                    Err(error) => return (Verdict::NotChecked, error.message),
+                },
                 Fate::Stops => (Verdict::Stops, "its state does not fit its plan"),
             }
         };

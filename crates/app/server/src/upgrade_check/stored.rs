@@ -2,6 +2,7 @@
 
 use super::refused;
 use millstream_metadata::{Image, Record, Topic};
+use millstream_partition::parse_checkpoint;
 use millstream_quorum::{ClosedMetadata, check_format};
 use millstream_record::{Batch, LENGTH_PREFIX_BYTES, check_stored};
 use millstream_router::tier_error;
@@ -10,12 +11,13 @@ use millstream_storage::{ClosedPartition, folder_name, topic_of};
 use millstream_task::Error;
 use millstream_telemetry::Metrics;
 use millstream_tier::{Checkpoint, Config as TierConfig, Error as TierError, Tier, TierStore};
-use millstream_types::{ErrorKind, FolderIdentity, PartitionIndex, TopicPartition};
+use millstream_types::{ErrorKind, FolderIdentity, Offset, PartitionIndex, TopicPartition};
 use millstream_upgrade::{LEVEL_OF_0_4, LEVEL_SUPPORTED};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io::{self, BufReader, Read};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -183,6 +185,37 @@ impl Stored {
                 Ok(())
             }
         }
+    }
+
+    /// Returns the offsets of the records that a partition has in this folder, or in the backup.
+    pub async fn offsets(
+        &self,
+        topic: &Topic,
+        index: PartitionIndex,
+    ) -> Result<Range<Offset>, Error> {
+        let id = TopicPartition::new(topic.id, index);
+        let folders = match &self.logs {
+            Logs::Folders { folders, .. } => folders,
+            Logs::Backup(_, last) => {
+                let cut = last.partitions.iter().find(|it| it.cut.partition == id);
+                return Ok(cut.map_or_else(Range::default, |it| it.cut.log_start..it.cut.end));
+            }
+        };
+        for folder in folders {
+            let path = folder.join(folder_name(&topic.name, index));
+            if let Ok(partition) = ClosedPartition::open(&self.runtime, &path).await {
+                let noted = |file: &str| {
+                    let offsets = parse_checkpoint(&std::fs::read(folder.join(file)).ok()?)?;
+                    offsets.get(&(topic.name.to_string(), index.0)).copied()
+                };
+                let start = partition
+                    .start()
+                    .max(noted("log-start-offset-checkpoint").unwrap_or_default());
+                return Ok(start..noted("replication-offset-checkpoint").unwrap_or(start));
+            }
+        }
+        let message = format!("partition {index} of {} is not in this folder", topic.name);
+        Err(Error::new(ErrorKind::NotFound, message))
     }
 }
 

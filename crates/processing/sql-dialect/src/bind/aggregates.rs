@@ -1,7 +1,7 @@
 //! The implementations of aggregates and window functions. Each returns an expression around
 //! DataFusion's calls, which [`super::groups`] moves into a node.
 
-use super::{Binder, Call, Need, Value, arrays, json, keys};
+use super::{Binder, Call, Need, Value, arrays, earlier, json, keys};
 use crate::functions::aggregate_parts::{
     FLOAT_RANK, INTERVAL_OF_PARTS, INTERVAL_PART, JOINED, PART,
 };
@@ -93,6 +93,11 @@ impl<'a> Aggregator<'a> {
         } else {
             &[Kind::Aggregate, Kind::OrderedSet]
         };
+        if self.clauses.is_distinct {
+            self.binder
+                .check_earlier("key", args.get(..1).unwrap_or_default())?;
+        }
+        let args = self.binder.earlier_arguments(name, args)?;
         let (signature, mut call) = self.binder.resolve(name, kinds, args)?;
         for arg in &mut call.args {
             // The nulls of `lag` and `nth_value` lack the marks of a table's JSON items.
@@ -320,7 +325,10 @@ fn average(aggregator: Aggregator<'_>, mut call: Call<'_>) -> Result<Value> {
     };
     let count = aggregator.apply("count", vec![counted], Type::BigInt)?;
     if summand.kind != Type::Interval {
-        let total = binder.convert(aggregator.total(summand)?, &Type::Numeric)?;
+        let total = binder.convert(aggregator.total(summand.clone())?, &Type::Numeric)?;
+        if binder.is_earlier() {
+            return earlier::average(&summand, total, count);
+        }
         return binder.call("/", vec![total, count]);
     }
     // The time is divided first, because its sum can be too long for an interval.

@@ -62,6 +62,9 @@ impl Call<'_> {
 impl Binder<'_> {
     /// Binds a call of a function or an operator, as if a statement had written it.
     pub(super) fn call(&self, name: &str, args: Vec<Value>) -> Result<Value> {
+        if self.is_earlier() {
+            return self.earlier_call(name, args);
+        }
         let kinds = [Kind::Operator, Kind::Function, Kind::Rows];
         let args = self.padded_alike(name, args);
         let (signature, call) = self.resolve(name, &kinds, args)?;
@@ -79,6 +82,7 @@ impl Binder<'_> {
         kinds: &[Kind],
         args: Vec<Value>,
     ) -> Result<(&'static Signature, Call<'static>)> {
+        self.check_earlier(name, &args)?;
         let all = signatures::signatures(name).iter();
         let overloads = Vec::from_iter(all.filter(|one| kinds.contains(&one.kind)));
         let types = Vec::from_iter(args.iter().map(|arg| arg.kind.clone()));

@@ -81,6 +81,9 @@ impl Binder<'_> {
 
     /// Binds `CAST`. Its result is no copy of a column, even if the type stays.
     pub(super) fn written_cast(&self, value: Value, to: &Written) -> Result<Value> {
+        if self.is_earlier() {
+            return self.earlier_cast(value, to);
+        }
         if !can_cast(&value.kind, &to.kind, Context::Explicit) {
             let (from, to) = (&value.kind, &to.kind);
             let instead = match to {
@@ -139,6 +142,7 @@ impl Binder<'_> {
 
     /// Converts values to their common type, in one layout. `place` names their construct.
     pub(super) fn unify(&self, values: Vec<Value>, place: &str) -> Result<Vec<Value>> {
+        self.check_earlier("common", &values)?;
         let kind = common_type(values.iter().map(|value| &value.kind), place)?;
         let converted = values.into_iter().map(|value| self.convert(value, &kind));
         self.common_layout(converted.collect::<Result<_>>()?)

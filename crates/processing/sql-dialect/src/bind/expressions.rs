@@ -35,6 +35,9 @@ impl Binder<'_> {
                 value.expr = Expr::OuterReferenceColumn(Arc::new(field), column.clone());
                 Ok(value)
             }
+            Expr::Literal(whole @ ScalarValue::Int64(_), _) if self.is_earlier() => {
+                Ok(Value::literal(whole.clone(), Type::BigInt))
+            }
             Expr::Literal(value, _) => literal(value),
             Expr::Placeholder(parameter) => Ok(self.parameter(&parameter.id)),
             Expr::ScalarFunction(call) => match Stub::of(expr) {
@@ -104,7 +107,7 @@ impl Binder<'_> {
     pub(super) fn sort_keys(&mut self, keys: &[SortExpr]) -> Result<Vec<SortExpr>> {
         let mut bind = |key: &SortExpr| {
             let value = self.expr(&key.expr)?;
-            Ok(key.with_expr(keys::key(self.known(value)?, Need::Order)?.expr))
+            Ok(key.with_expr(keys::key(self.known_key(value)?, Need::Order)?.expr))
         };
         keys.iter().map(&mut bind).collect()
     }
@@ -257,7 +260,11 @@ impl Binder<'_> {
     }
 
     fn stub(&mut self, name: &str, args: &[Expr]) -> Result<Value> {
-        let mut args = self.exprs(args)?.into_iter();
+        let args = self.exprs(args)?;
+        if [SUBSCRIPT, ANY, ALL, ROW, MEMBER].contains(&name) {
+            self.check_earlier(name.trim_start_matches('_'), &args)?;
+        }
+        let mut args = args.into_iter();
         let mut next = || match args.next() {
             Some(value) => Ok(value),
             None => Err(Error::Invalid {
@@ -305,6 +312,9 @@ impl Binder<'_> {
                 }
             }
             _ => match crate::signatures::declared(self.state, name) {
+                Some(declared) if self.is_earlier() => {
+                    self.earlier_function(&declared, args.collect())
+                }
                 Some(declared) => self.declared_call(&declared, args.collect()),
                 None => self.call(name, args.collect()),
             },

@@ -98,7 +98,7 @@ impl Binder<'_> {
     }
 
     fn group_key(&self, value: Value, input: &DFSchemaRef) -> Result<GroupKey> {
-        let value = self.known(value)?;
+        let value = self.known_key(value)?;
         if keys::is_own_key(&value, Need::Equality) {
             return Ok(GroupKey::of(value));
         }
@@ -134,7 +134,7 @@ impl Binder<'_> {
         let params = &call.params;
         let mut partition_by = Vec::new();
         for value in self.exprs(&params.partition_by)? {
-            partition_by.push(keys::key(self.known(value)?, Need::Equality)?.expr);
+            partition_by.push(keys::key(self.known_key(value)?, Need::Equality)?.expr);
         }
         let (order_by, frame) = self.frame(&params.order_by, &params.window_frame, input)?;
         let clauses = Clauses {

@@ -155,7 +155,7 @@ impl Binder<'_> {
             // The keys must be the same expressions as the first ones of the order.
             let need = (distinct.sort_expr.as_ref()).map_or(Need::Equality, |_| Need::Order);
             let keys = binder.exprs(&distinct.on_expr)?.into_iter();
-            let keys = keys.map(|key| Ok(keys::key(binder.known(key)?, need)?.expr));
+            let keys = keys.map(|key| Ok(keys::key(binder.known_key(key)?, need)?.expr));
             let mut keys: Vec<Expr> = keys.collect::<Result<_>>()?;
             let order = distinct.sort_expr.as_ref().map(|it| binder.sort_keys(it));
             let mut order = order.transpose()?;

@@ -46,6 +46,9 @@ impl Binder<'_> {
         let is_copy = value.source.is_some();
         match (value.kind.innermost(), &value.layout) {
             (_, DataType::Null) => Ok(value),
+            (_, DataType::Duration(_)) if self.is_earlier() => {
+                Err(crate::may_differ("a column with a difference of times", self.meaning).into())
+            }
             (Type::Unknown, _) => self.known(value),
             (_, DataType::Duration(_) | DataType::UInt64) => value.canonical(),
             (kind, _) if kind.is_integer() && !is_copy && !value.is_wide() => value.canonical(),

@@ -153,6 +153,10 @@ impl Binder<'_> {
     /// Gives each column of some inputs one type and layout. It also returns the shared columns.
     fn aligned(&self, inputs: Vec<Bound>, place: &str) -> Result<(Vec<Bound>, Vec<Value>)> {
         let width = inputs.first().map_or(0, |input| input.columns.len());
+        for at in (0..width).filter(|_| self.is_earlier()) {
+            let values = inputs.iter().map(|input| input.columns[at].clone());
+            self.check_earlier("common", &Vec::from_iter(values))?;
+        }
         let types = (0..width)
             .map(|at| common_type(inputs.iter().map(|input| &input.columns[at].kind), place));
         let types = types.collect::<Result<Vec<Type>, _>>()?;

@@ -36,7 +36,20 @@ pub(super) const KERNELS: &[&Kernel] = &[
     &OBJECT,
     &MERGED,
     &RECORD_MEMBER,
+    &FIRST_MEMBER,
 ];
+
+/// Takes JSON and a name. Returns an array with the first member of that name, which 0.2 took.
+pub(crate) static FIRST_MEMBER: Kernel = Kernel {
+    name: "json_first_member",
+    body: |args| {
+        map_texts(args, |text| {
+            let object = Parts::of(text).filter(|parts| parts.is_object);
+            let found = object.and_then(|mut parts| parts.find(|it| it.0 == args.text(1)));
+            Ok(found.map(|(_, value)| format!("[{value}]").into()))
+        })
+    },
+};
 
 /// A text as JSON, in its own spelling.
 pub(crate) static AS_JSON: Kernel = Kernel {

@@ -5,12 +5,13 @@ use super::relations::{Origin, Relations};
 use super::{Aliases, open_tables};
 use crate::syntax::standard_sql;
 use crate::walk::walk_mut;
-use crate::{Error, SqlState};
+use crate::{Error, Semantics, SqlState, earlier};
 use datafusion::common::Result;
 use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{DataType, Expr, Statement as Sql};
 use millstream_schema::layout::{MESSAGE, RAW_VALUE, VALUE};
+use millstream_upgrade::Meaning;
 use std::collections::HashSet;
 
 /// Gives an alias to each expression without `AS` that becomes a column of the result.
@@ -36,6 +37,10 @@ pub async fn name_columns(state: &SessionState, statement: &mut Statement) -> Re
         items: items.collect(),
         is_stored: true,
     };
+    let meaning = Semantics::meaning_in(state);
+    if meaning < Meaning::OF_0_3 && !aliases.items.is_empty() {
+        return Err(earlier::may_differ("the name of a column without AS", meaning).into());
+    }
     if let Some(error) = walk_mut(query, &mut aliases).break_value() {
         return Err(error.into());
     }
@@ -50,6 +55,7 @@ pub async fn name_columns(state: &SessionState, statement: &mut Statement) -> Re
             names.push(name);
         }
     }
+    earlier::rewrite(state, statement)?;
     Ok(check_distinct(names.iter())?)
 }
 

@@ -3,5 +3,6 @@
 mod answers;
 mod catalog;
 mod corpus;
+mod earlier;
 mod golden;
 mod specs;

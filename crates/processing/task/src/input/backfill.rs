@@ -89,11 +89,9 @@ pub struct Backfill {
 }
 
 impl Backfill {
-    pub(crate) fn new(
-        topics: Arc<dyn Topics>,
-        starts: Starts,
-        tables: Option<Box<dyn History>>,
-    ) -> Self {
+    /// Without `tables`, it knows only the log.
+    #[must_use]
+    pub fn new(topics: Arc<dyn Topics>, starts: Starts, tables: Option<Box<dyn History>>) -> Self {
         Self {
             topics,
             starts,

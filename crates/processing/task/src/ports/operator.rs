@@ -401,6 +401,22 @@ pub trait Kind: Send + Sync + 'static {
         crate::Fate::Stops
     }
 
+    /// Describes why a state with the fate [`crate::Fate::Recomputed`] must be kept after all.
+    async fn obstacle(
+        &self,
+        deployment: &Deployment,
+        stored: &crate::StoredState,
+    ) -> Result<Option<String>, Error> {
+        let _ = (deployment, stored);
+        Ok(None)
+    }
+
+    /// Returns whether the results of a deployment stay readable if it cannot be planned.
+    fn keeps_results(&self, deployment: &Deployment) -> bool {
+        let _ = deployment;
+        false
+    }
+
     /// Called before a deletion that is not forced. An error refuses it.
     async fn check_deletion(&self, deployment: &Deployment) -> Result<(), Error> {
         let _ = deployment;

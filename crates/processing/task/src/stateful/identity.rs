@@ -1,8 +1,8 @@
 //! Compares a stored state with the plan that would continue it.
 //!
 //! The identity of a state is the layout in its last checkpoint, or without one the fingerprint in its
-//! header. A state with another identity is never restored. Its kind decides its [`Fate`], and only a
-//! user's statement can have it deleted.
+//! header. A state with another identity is never restored. Its kind decides its [`Fate`]. It is
+//! deleted only for a user's statement, or if its inputs give the same results again.
 
 use super::changelog::{
     self, CHECKPOINT, CHECKPOINT_SEARCH_OFFSETS, Changes, Checkpoint, ENTRY, HEADER, Header,
@@ -12,8 +12,9 @@ use super::store::Restore;
 use super::{StatefulPlan, halt};
 use crate::Error;
 use crate::context::Halt;
+use crate::runner::Runner;
 use millstream_record::Columns;
-use millstream_types::ErrorKind;
+use millstream_types::{ErrorKind, TopicId};
 use millstream_upgrade::LEVEL_OF_LAYOUTS;
 use millstream_upgrade::state::{Conversion, Entry, layout_in_0_4};
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,8 @@ pub struct StateLayout {
     pub id: u64,
     /// Also covers the operators without state, because a failed row is stored under its operator.
     pub id_with_failed_rows: u64,
+    /// Fingerprint of a state of 0.2 or 0.1 that steps lead to this layout.
+    pub of_format_2: Option<String>,
 }
 
 /// The records of a changelog that identify its state.
@@ -42,6 +45,8 @@ pub struct StoredState {
     pub layout: Option<String>,
     /// Number of rows on which the query failed at the last commit.
     pub failed_rows: u64,
+    /// Topics that it had read until then.
+    pub inputs: Vec<TopicId>,
 }
 
 /// The end of a state that does not fit its plan.
@@ -50,6 +55,8 @@ pub enum Fate {
     Replaced,
     /// Steps give it the layout of the plan, once all nodes are upgraded.
     Converted(Conversion),
+    /// It is deleted and computed again, unless [`crate::Kind::obstacle`] finds a reason to stop.
+    Recomputed,
     /// The deployment fails, and keeps its state and its results.
     Stops,
 }
@@ -102,6 +109,7 @@ impl StoredState {
     fn set_checkpoint(&mut self, last: &Checkpoint) {
         self.layout_id = last.layout;
         self.failed_rows = last.failed_rows;
+        self.inputs = last.inputs.iter().map(|(topic, _)| *topic).collect();
     }
 }
 
@@ -136,10 +144,18 @@ pub(super) async fn reconcile(
         stored.layout = text.map(|(_, text)| String::from_utf8_lossy(&text).into_owned());
     }
     let name = &restore.job.key.name;
-    match (
-        runner.kind.fate(&runner.deployment, plan, &stored),
-        &plan.layout,
-    ) {
+    let fate = runner.kind.fate(&runner.deployment, plan, &stored);
+    let mut cause = "because a schema or the version of Millstream has changed".to_owned();
+    if matches!(fate, Fate::Recomputed) {
+        let obstacle = runner.kind.obstacle(&runner.deployment, &stored).await;
+        let Some(obstacle) = obstacle.map_err(halt)? else {
+            tracing::info!(name, "a view of an earlier release is computed again");
+            let deleted = changelog::delete(topics, &restore.job.key).await;
+            return deleted.map(|()| false).map_err(halt);
+        };
+        cause = format!("that of an earlier release, and is not computed again because {obstacle}");
+    }
+    match (fate, &plan.layout) {
         (Fate::Replaced, _) => {
             tracing::info!(name, "the state of a replaced statement is deleted");
             let deleted = changelog::delete(topics, &restore.job.key).await;
@@ -153,19 +169,33 @@ pub(super) async fn reconcile(
             tracing::info!(name, "the state is converted to the layout of this version");
             convert(restore, reader, (last, layout), &conversion).await?;
         }
-        (Fate::Stops | Fate::Converted(_), _) => {
-            let found = search(CHECKPOINT, CHECKPOINT_SEARCH_OFFSETS).await;
-            let time = found.map_err(halt)?.map(|(time, _)| time);
-            restore.board.update(|head| head.stopped_at = time);
+        (Fate::Stops | Fate::Recomputed | Fate::Converted(_), _) => {
+            runner.show_kept_state().await.map_err(halt)?;
             let kind = restore.job.key.kind.as_str();
             let message = format!(
-                "the state of {name:?} belongs to another plan, because a schema or the version of Millstream has changed. \
+                "the state of {name:?} belongs to another plan, {cause}. \
                  Its state and its results are kept; `millstream {kind} reset {name} --to earliest` computes them again"
             );
             return Err(Error::new(ErrorKind::Invalid, message).into());
         }
     }
     Ok(false)
+}
+
+impl Runner {
+    /// Shows the time of the last commit, for a deployment that stops and keeps its results.
+    pub(crate) async fn show_kept_state(&self) -> Result<(), Error> {
+        let topics = self.context.topics.as_ref();
+        let found = changelog::search(
+            topics,
+            &self.shard.key,
+            CHECKPOINT,
+            CHECKPOINT_SEARCH_OFFSETS,
+        );
+        let time = found.await?.map(|(time, _)| time);
+        self.board.update(|head| head.stopped_at = time);
+        Ok(())
+    }
 }
 
 /// Replaces all entries in one transaction. It deletes them first, because the new key of one entry

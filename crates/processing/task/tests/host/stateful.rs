@@ -267,6 +267,7 @@ impl Kind for Counters {
             names: millstream_task::ColumnNames::default(),
             definition: step.to_string(),
             layout: (layout > 0).then(|| StateLayout {
+                of_format_2: None,
                 text: format!("table 2: counter v{layout}\n"),
                 id: (step * 100 + layout).into(),
                 id_with_failed_rows: 0,

@@ -4,6 +4,7 @@ use super::ownership::check_output;
 use super::spec::StreamSpec;
 use crate::both::calls::continuous;
 use crate::both::calls::statement::Call;
+use crate::both::view::encoding::json_encoder;
 use crate::worker::stream::compile::Program;
 use crate::worker::stream::input_key;
 use crate::worker::stream::operator::StreamOperator;
@@ -12,11 +13,10 @@ use crate::worker::topic::read_fields::ReadFields;
 use crate::worker::topic::source_columns::SourceColumns;
 use crate::{Engine, Error};
 use async_trait::async_trait;
-use millstream_schema::Encoder;
 use millstream_task::object::Footprint;
 use millstream_task::{
-    Check, Deployment, DeploymentKind, DeploymentSpec, Error as TaskError, Fate, Kind, Operator,
-    Plan, StatefulPlan, StoredState, Work,
+    Backfill, Check, Deployment, DeploymentKind, DeploymentSpec, Error as TaskError, Fate, Kind,
+    Operator, Plan, StateLayout, StatefulPlan, StoredState, Work,
 };
 use millstream_upgrade::state::{self, Conversion, Statement};
 use std::sync::Arc;
@@ -69,6 +69,10 @@ impl Kind for StreamKind {
         current: &Deployment,
         earlier: Option<&Deployment>,
     ) -> Result<(), TaskError> {
+        if earlier.is_none() && self.keeps_results(current) {
+            // A reset would delete a state that refused SQL cannot compute again.
+            self.validate(current).await?;
+        }
         let stream = StreamSpec::of(current).filter(|spec| spec.view.is_none());
         if let Some((stream, earlier)) = stream.zip(earlier.and_then(StreamSpec::of))
             && earlier.check_kept_rows(&stream)?.is_some()
@@ -102,11 +106,38 @@ impl Kind for StreamKind {
 
     fn fate(&self, deployment: &Deployment, plan: &StatefulPlan, stored: &StoredState) -> Fate {
         let earlier = deployment.history.iter().map(|(_, spec)| spec);
+        let unproved = if stored.layout_id.is_none() && self.keeps_results(deployment) {
+            Fate::Recomputed
+        } else {
+            Fate::Stops
+        };
         match state::statement_of(&stored.definition, &deployment.spec, earlier) {
-            Statement::Current => conversion(plan, stored).map_or(Fate::Stops, Fate::Converted),
+            Statement::Current => conversion(plan, stored).map_or(unproved, Fate::Converted),
             Statement::Replaced => Fate::Replaced,
-            Statement::Unknown => Fate::Stops,
+            Statement::Unknown => unproved,
         }
+    }
+
+    async fn obstacle(
+        &self,
+        deployment: &Deployment,
+        stored: &StoredState,
+    ) -> Result<Option<String>, TaskError> {
+        let view = StreamSpec::from_value(&deployment.spec)?;
+        if self.0.materialized.is_followed(&view) {
+            return Ok(Some(
+                "another query closes its windows by its watermark".to_owned(),
+            ));
+        }
+        let backfill = match self.0.host() {
+            Some(host) => host.backfill(view.starts(false)),
+            None => Arc::new(Backfill::new(self.0.topics(), view.starts(false), None)),
+        };
+        Ok(view.obstacle(stored, &backfill).await?)
+    }
+
+    fn keeps_results(&self, deployment: &Deployment) -> bool {
+        StreamSpec::of(deployment).is_some_and(|spec| spec.view.is_some() && spec.is_earlier())
     }
 
     async fn verify(&self, deployment: &Deployment, check: &Check) -> Result<(), TaskError> {
@@ -154,11 +185,14 @@ impl Kind for StreamKind {
         source_columns.check(self.0.schemas().as_ref())?;
         let mut program = Program {
             partition_by: spec.partition_by.clone(),
-            encoder: Encoder::with_json_nulls(spec.semantics.meaning >= crate::Meaning::TABLES),
+            encoder: json_encoder(spec.semantics.meaning),
             ..self.0.compile(&spec).await?
         };
         let schemas = self.0.schemas();
-        program.same_key = SameKey::of(&program, schemas.clone());
+        spec.check_earlier_result(&program.schema, None, schemas.as_ref())?;
+        if spec.semantics.meaning >= crate::Meaning::OF_0_3 {
+            program.same_key = SameKey::of(&program, schemas.clone());
+        }
         program.drops_keys = input_key::is_hidden(&spec, &program, schemas.as_ref());
         let program = Arc::new(program);
         check_output(&spec, &program, schemas.as_ref())?;
@@ -195,7 +229,14 @@ impl Kind for StreamKind {
 
 /// Returns the steps that give a state the layout of a plan. None of them converts failed rows.
 fn conversion(plan: &StatefulPlan, stored: &StoredState) -> Option<Conversion> {
-    let layout = &plan.layout.as_ref()?.text;
+    let StateLayout {
+        text: layout,
+        of_format_2,
+        ..
+    } = plan.layout.as_ref()?;
+    if stored.layout_id.is_none() && of_format_2.as_ref() == Some(&stored.fingerprint) {
+        return Conversion::from_format_2(layout).filter(|_| stored.failed_rows == 0);
+    }
     let of_0_4 = (stored.fingerprint == plan.fingerprint).then(|| state::layout_in_0_4(layout));
     let old = stored.layout.clone().or(of_0_4);
     let old = old.filter(|old| stored.failed_rows == 0 && old != layout)?;

@@ -362,7 +362,7 @@ fn can_read(reader: &Shape, writer: &Shape) -> bool {
 }
 
 /// Returns the output schema of the stream in its registered form.
-fn output_schema(spec: &StreamSpec) -> Registered {
+pub(super) fn output_schema(spec: &StreamSpec) -> Registered {
     Registered {
         id: 0,
         version: 0,
@@ -373,7 +373,7 @@ fn output_schema(spec: &StreamSpec) -> Registered {
     }
 }
 
-fn columns(
+pub(super) fn columns(
     schema: &Registered,
     topic: &str,
     schemas: &dyn SchemaLookup,

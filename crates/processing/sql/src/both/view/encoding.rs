@@ -21,13 +21,13 @@ pub(crate) const COPY: &str = "_copy";
 pub(crate) struct RowEncoder {
     /// Id of the schema, if it is Avro.
     avro_id: Option<i32>,
-    keeps_json_nulls: bool,
+    meaning: Meaning,
 }
 
 impl RowEncoder {
     pub(crate) const JSON: Self = Self {
         avro_id: None,
-        keeps_json_nulls: false,
+        meaning: Meaning::FIRST,
     };
 
     pub(crate) fn of(spec: &StreamSpec, subject: &str) -> Self {
@@ -37,7 +37,7 @@ impl RowEncoder {
             .filter(|view| view.format == RecordFormat::Avro);
         Self {
             avro_id: avro.and_then(|view| view.schema_ids.get(subject).copied()),
-            keeps_json_nulls: spec.semantics.meaning >= Meaning::TABLES,
+            meaning: spec.semantics.meaning,
         }
     }
 
@@ -45,7 +45,7 @@ impl RowEncoder {
         let rows = to_stored_types(rows).map_err(encoding_error)?;
         let mut values = BinaryColumn::new();
         let encoded = match self.avro_id {
-            None => Encoder::with_json_nulls(self.keeps_json_nulls).encode(&rows, &mut values),
+            None => json_encoder(self.meaning).encode(&rows, &mut values),
             Some(id) => encode_avro(id, &rows, &mut values),
         };
         encoded.map(|()| values).map_err(encoding_error)
@@ -63,6 +63,15 @@ impl RowEncoder {
             )));
         }
         self.encode(keys)
+    }
+}
+
+/// Returns the encoder of the records of a stream or view with this version of meaning.
+pub(crate) fn json_encoder(meaning: Meaning) -> Encoder {
+    if meaning <= Meaning::OF_0_1 {
+        Encoder::for_results()
+    } else {
+        Encoder::with_json_nulls(meaning >= Meaning::TABLES)
     }
 }
 

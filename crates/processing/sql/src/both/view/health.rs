@@ -71,7 +71,7 @@ enum Staleness {
     Recomputing,
     Reprocessed,
     FailedReplacement,
-    /// This version cannot continue its state, which was last committed at this time.
+    /// This version cannot continue its query or its state, which was last committed at this time.
     Stopped(TimestampMs),
     /// The plain view with this name has changed since the statement copied its query.
     OldCopy(String),
@@ -461,7 +461,7 @@ impl Staleness {
                  system.materialized_views has the error. Correct it or go back to an earlier statement with OR REPLACE".to_owned()
             }
             Self::Stopped(at) => format!(
-                "has stopped with its rows of {}: this version of Millstream can't continue its state; `millstream stream reset {view} --to earliest` computes it again",
+                "has stopped with its rows of {}: this version of Millstream can't continue it; `millstream stream describe {view}` has the reason and the way on",
                 chrono::DateTime::from_timestamp_millis(at.0).unwrap_or_default().format("%F %T UTC")
             ),
             Self::OldCopy(plain) => format!(

@@ -76,7 +76,7 @@ impl StreamSpec {
                 .collect(),
             offsets: view.map(|view| view.starts.clone()).unwrap_or_default(),
             are_required: !allows_loss
-                && view.is_some_and(|view| view.is_replacement || is_restart),
+                && view.is_some_and(|view| view.is_replacement || is_restart || self.is_earlier()),
         }
     }
 }

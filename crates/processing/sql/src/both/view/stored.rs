@@ -99,6 +99,14 @@ impl MaterializedViews {
         Some(view)
     }
 
+    /// Returns whether a stream or view of this node's deployments takes the watermark of `writer`.
+    pub(crate) fn is_followed(&self, writer: &StreamSpec) -> bool {
+        self.deployments.get().is_some_and(|all| {
+            let all = all.borrow();
+            (all.iter().filter_map(StreamSpec::of)).any(|reader| reader.follows(writer))
+        })
+    }
+
     /// Returns the event times of a topic, if it belongs to one stream or view that has any.
     pub(crate) fn column_times(&self, topic: &str) -> Option<ColumnTimes> {
         if let Some(node) = self.node.get() {

@@ -10,7 +10,7 @@ use crate::both::view::encoding::{key_rows, schema_text};
 use crate::both::view::spec::{PinnedSchemas, StateSpec, ViewSpec};
 use crate::both::view::table::ViewTable;
 use crate::worker::stream::compile::{Target, logical, typed_columns};
-use crate::{Engine, Error, StreamSpec};
+use crate::{Engine, Error, Meaning, StreamSpec};
 use arrow::array::RecordBatch;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::datasource::source_as_provider;
@@ -317,9 +317,11 @@ impl Engine {
                 &context,
             )
         });
-        compiled.await.map_err(|error| Error::Aborted {
+        let program = compiled.await.map_err(|error| Error::Aborted {
             reason: error.to_string(),
-        })?
+        })??;
+        spec.check_earlier_result(&program.schema, Some(&program.key), self.schemas().as_ref())?;
+        Ok(program)
     }
 
     /// Returns the plan of the task of a stored query.
@@ -344,6 +346,11 @@ impl Engine {
         let origin = &stored.origin;
         let layout = program.layout();
         let id = |text: &str| digest(&serde_json::json!([origin, text]).to_string());
+        let fingerprint = |hash: u64| serde_json::json!([origin, hash]).to_string();
+        // The entries of 0.3 are those of 0.4, so its hash takes the place of ours.
+        let earlier = spec.earlier_fingerprint(&program);
+        let is_of_0_3 = spec.semantics.meaning == Meaning::OF_0_3;
+        let own = earlier.filter(|_| is_of_0_3);
         let owned = spec.clone();
         let schemas = self.schemas();
         Ok(StatefulPlan {
@@ -361,12 +368,13 @@ impl Engine {
             commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
             idle_timeout: Duration::from_millis(options.idle_timeout_ms.unsigned_abs()),
             follows_clock: options.follows_clock,
-            fingerprint: serde_json::json!([origin, program.fingerprint()]).to_string(),
+            fingerprint: fingerprint(own.unwrap_or_else(|| program.fingerprint())),
             definition: serde_json::json!([origin, stored.schema_ids]).to_string(),
             layout: Some(StateLayout {
                 id: id(&layout.text),
                 id_with_failed_rows: id(&[layout.text.as_str(), &layout.nodes].concat()),
                 text: layout.text,
+                of_format_2: earlier.filter(|_| !is_of_0_3).map(fingerprint),
             }),
             names: spec.column_names(&program),
             operator: Box::new(move || {
