@@ -7,7 +7,7 @@ use super::rename::is_equal_without_names;
 use super::spec::{StateSpec, ViewSpec};
 use crate::both::stream::header::Header;
 use crate::node::view::ownership::ViewCreation;
-use crate::{Engine, Error, SqlFunction, StreamSpec};
+use crate::{Engine, Error, Meaning, SqlFunction, StreamSpec};
 use millstream_schema::keyword;
 use millstream_task::{Backfill, DeploymentStatus, Host, State, Topics};
 use serde_json::Value;
@@ -436,6 +436,7 @@ fn without_queries<'a>(spec: &'a StreamSpec, state: &'a StateSpec) -> WithoutQue
         key: &options.key,
         functions: &spec.functions,
         processes_repeats: is_view && spec.processes_repeats(),
+        has_forms_of_0_1: spec.semantics.meaning <= Meaning::OF_0_1,
     }
 }
 
@@ -449,4 +450,6 @@ struct WithoutQueries<'a> {
     key: &'a [String],
     functions: &'a [SqlFunction],
     processes_repeats: bool,
+    /// Another spelling of a key is another key.
+    has_forms_of_0_1: bool,
 }

@@ -30,7 +30,7 @@ use millstream_schema::layout::{Layout, TIMESTAMP};
 use millstream_schema::{Encoder, SchemaType, keyword};
 use millstream_sql_dialect::{
     CHANGES_SUFFIX, LATEST_SUFFIX, compute_early, guard_condition, guard_expression, is_encoded,
-    name_columns, parse_continuous_query, resolve_names, typed_column, unsupported,
+    may_differ, name_columns, parse_continuous_query, resolve_names, typed_column, unsupported,
 };
 use millstream_upgrade::Meaning;
 use std::any::Any;
@@ -164,6 +164,10 @@ pub(crate) async fn spec(
     }
     if context.semantics.meaning >= Meaning::TABLES {
         input_key::check_alias(&spec, &plan, context.schemas.as_ref())?;
+    }
+    // A repeated statement gets today's schema, and would write its bytes in hexadecimal digits.
+    if context.semantics.meaning <= Meaning::OF_0_1 && spec.schema.contains("contentEncoding") {
+        return Err(may_differ("a column of bytes", context.semantics.meaning));
     }
     if context.bindings.sampled_types.lock().are_in(plan.schema()) {
         spec.schema = keyword::sampled(&spec.schema);
