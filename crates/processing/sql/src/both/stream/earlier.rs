@@ -117,7 +117,7 @@ impl StreamSpec {
         }
         // Only rows with a key are replaced by their difference. Other topics are created again.
         let has_key = self.view.iter().any(|view| view.key_schema.is_some());
-        let appended = Some(&self.output).filter(|_| !has_key);
+        let appended = (!has_key).then_some(&self.output);
         let appended = appended.into_iter().chain(&self.late_topic);
         for topic in Vec::from_iter(appended.filter_map(|name| topics.topic(name))) {
             for partition in topic.topic_partitions() {
