@@ -4,6 +4,7 @@ The first argument is JSON with the node's `pid`, `folder` and `postgres` addres
 `databases`. The variable MILLSTREAM_CASES selects the cases whose names match a regular expression.
 """
 
+import gzip
 import json
 import os
 import re
@@ -148,6 +149,30 @@ def body():
     return refused("/v1/topics", {"name": "x" * 9 * MIB})
 
 
+@case("Body of a request", "8 MiB", r"\b8388608 bytes")
+def registry_body():
+    return refused("/subjects/large/versions", bytes(9 * MIB))
+
+
+@case("Body of a request", "8 MiB", r"\b8388608 bytes")
+def encoded_body():
+    return refused("/v1/topics", gzip.compress(bytes(MIB)) * 1000, content_encoding="gzip")
+
+
+CONTAINERS = ("Objects and arrays in a body, apart from records and events", "100,000", r"limit is 100000\b")
+OBJECTS = b"[" + b'{"":0},' * 1_100_000 + b"0]"
+
+
+@case(*CONTAINERS)
+def objects_of_settings():
+    return refused("/v1/connectors", b'{"name":"x","type":"singer","settings":%b}' % OBJECTS)
+
+
+@case(*CONTAINERS)
+def objects_beside_a_schema():
+    return refused("/subjects/large/versions", b'{"schema":"1","ruleSet":%b}' % OBJECTS)
+
+
 @case("Body of a request to the API of SQS or EventBridge", "4 MiB", r"\b4194304 bytes")
 def aws_body():
     message = {"MessageBody": "x" * 5 * MIB}
@@ -164,6 +189,62 @@ def settings():
     path = Path(NODE["folder"], "settings.json")
     path.write_text(json.dumps({"settings": {"url": f"http://{NODE['address']}/", "headers": {"a": "x" * 2 * MIB}}}))
     return fails(f"connector create large --type http-sink --topic probe --file {path}")
+
+
+def nested(levels, name="a"):
+    return {name: nested(levels - 1, name)} if levels else 1
+
+
+@case("JSON of a request, apart from records", "127", r"at most 127 levels")
+def deep_request():
+    return refused("/v1/connectors", {"name": "deep", "type": "singer", "settings": nested(127)})
+
+
+@case("JSON of a deployment's settings", "100", r"at most 100\b")
+def deep_settings():
+    settings = {"program": "replay.sh", "tables": "*", "config": nested(100)}
+    return refused("/v1/connectors", {"name": "deep", "type": "singer", "settings": settings})
+
+
+@case("JSON of a schema", "127", r"at most 127 levels")
+def deep_schema():
+    return refused("/subjects/deep/versions", {"schemaType": "JSON", "schema": json.dumps(nested(128))})
+
+
+def topic_with_schema(name):
+    run(f"topic create {name}")
+    register(f"{name}-value", {"type": "object", "properties": {"a": {"type": "object"}}}, schemaType="JSON")
+
+
+@case("JSON of a record that is checked against its schema", "127", r"at most 127 levels")
+def deep_checked_record():
+    topic_with_schema("checked")
+    run("topic produce checked", stdin=json.dumps(nested(127)))
+    return fails("topic produce checked", stdin=json.dumps(nested(128)))
+
+
+@case("JSON of a record that is read as columns", "128", r"more than 128 deep")
+def deep_columns():
+    topic_with_schema("columns")
+    run("topic produce columns --raw", stdin=json.dumps(nested(128)))
+    equal(sql("SELECT count(a) AS n FROM columns"), [{"n": 1}])
+    run("topic produce columns --raw", stdin=json.dumps(nested(130)))
+    return fails("sql -c", "SELECT count(a) FROM columns")
+
+
+@case("JSON of an event", "126", r"at most 126 levels")
+def deep_event():
+    return put_events(nested(127))
+
+
+@case("JSON of an event pattern", "32", r"at most 32\b")
+def deep_pattern():
+    return fails("rule create deep --bus probe --to-topic out --pattern", json.dumps(nested(34)))
+
+
+@case("JSON that becomes `jsonb`", "200", r"more than 200 levels")
+def deep_jsonb():
+    return fails("sql -c", f"SELECT '{json.dumps(nested(201))}'::jsonb")
 
 
 @case("Text of a schema", "1 MiB", r"\b1048576\b")
@@ -285,7 +366,9 @@ def events():
 
 @case("Targets of a rule", "20", r"\b20\b")
 def targets():
-    return fails("rule create many --bus probe --pattern", '{"type":["t"]}', *(f"--to-topic=t{n}" for n in range(21)))
+    many = [{"id": f"t{n}", "topic": f"t{n}"} for n in range(21)]
+    spec = {"input": {"topic": "probe"}, "pattern": {"type": ["t"]}, "targets": many}
+    return refused("/v1/rules", {"name": "many", "spec": spec})
 
 
 @case("Event pattern", "64 KiB", r"\b65536\b")

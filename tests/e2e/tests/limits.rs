@@ -5,6 +5,7 @@ use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::Node;
 use millstream_testing::own_address;
 use serde_json::json;
+use std::path::Path;
 
 #[test]
 fn a_small_node_refuses_an_input_beyond_each_listed_limit() {
@@ -37,7 +38,12 @@ fn check_capture(case: &str, engine: Engine) {
 }
 
 fn check(script: &str, engines: &[Engine], args: &[&str]) {
-    let node = Node::start(&["node.memory.bytes=536870912"]);
+    let tap = Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients/replay.sh");
+    let programs = format!(
+        "connector.programs={}",
+        tap.canonicalize().unwrap().display()
+    );
+    let node = Node::start(&["node.memory.bytes=536870912", &programs]);
     let mut surroundings = json!({
         "pid": node.pid(),
         "folder": node.folder(),

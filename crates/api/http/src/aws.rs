@@ -151,6 +151,7 @@ impl Call {
     }
 
     pub fn input<T: DeserializeOwned>(&self) -> Answer<T> {
+        crate::json_size::check_containers(&self.body)?;
         serde_json::from_slice(&self.body).map_err(AwsError::from)
     }
 

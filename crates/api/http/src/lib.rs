@@ -13,6 +13,7 @@ mod eventbridge;
 mod health;
 mod hosts;
 mod iceberg;
+mod json_size;
 mod middleware;
 mod openapi;
 mod ports;

@@ -3,12 +3,14 @@
 
 use crate::aws::{self, AwsError};
 use crate::iceberg::{self, CatalogError};
+use crate::json_size::check_containers;
 use axum::Json;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use millstream_schema::with_depth_limit;
 use millstream_task::Error;
 use millstream_task::object::with_nearest_field;
 use millstream_types::ErrorKind;
@@ -83,6 +85,14 @@ pub async fn read_body(body: Body, limit: usize) -> ApiResult<Bytes> {
     })
 }
 
+/// Creates the error for a body above the general limit.
+pub fn large_body() -> ApiError {
+    invalid(format!(
+        "the body is too large; the limit is {} bytes: send less at once",
+        crate::JSON_BYTES_MAX
+    ))
+}
+
 /// Creates an error for an invalid request.
 #[must_use]
 pub fn invalid(message: impl Into<String>) -> ApiError {
@@ -107,13 +117,27 @@ pub fn no_such_path(path: &str) -> Response {
 }
 
 /// Extractor for a JSON body. Unlike `Json`, it returns errors in the format of this API.
-pub struct JsonBody<T>(pub T);
+/// A body that `HAS_RECORDS` keeps their JSON as text, so it can have any number of objects.
+pub struct JsonBody<T, const HAS_RECORDS: bool = false>(pub T);
 
-impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
+impl<S: Send + Sync, T: DeserializeOwned, const HAS_RECORDS: bool> FromRequest<S>
+    for JsonBody<T, HAS_RECORDS>
+{
     type Rejection = ApiError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
-        match Json::<T>::from_request(request, state).await {
+        let (parts, body) = request.into_parts();
+        let parsed =
+            match Bytes::from_request(Request::from_parts(parts.clone(), body), state).await {
+                Ok(bytes) => {
+                    if !HAS_RECORDS {
+                        check_containers(&bytes)?;
+                    }
+                    Json::<T>::from_request(Request::from_parts(parts, bytes.into()), state).await
+                }
+                Err(error) => Err(error.into()),
+            };
+        match parsed {
             Ok(Json(body)) => Ok(Self(body)),
             Err(JsonRejection::MissingJsonContentType(_)) => Err(invalid(
                 "the body must be JSON: set content-type: application/json",
@@ -121,14 +145,11 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
             Err(JsonRejection::BytesRejection(error))
                 if error.status() == StatusCode::PAYLOAD_TOO_LARGE =>
             {
-                Err(invalid(format!(
-                    "the body is too large; the limit is {} bytes: send less at once",
-                    crate::JSON_BYTES_MAX
-                )))
+                Err(large_body())
             }
             Err(other) => Err(invalid(format!(
                 "the request body is invalid: {}",
-                with_nearest_field(other.body_text())
+                with_nearest_field(with_depth_limit(other.body_text()))
             ))),
         }
     }

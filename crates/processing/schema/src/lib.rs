@@ -69,5 +69,6 @@ pub use registry::Registry;
 pub use schema::{REFERENCES_DEEP_MAX, SCHEMA_BYTES_MAX, Schema};
 pub use shape::{FieldShape, JSON_TEXT, Shape, UTC};
 pub use table::TableSchema;
+pub use text::with_depth_limit;
 pub use typegen::{Language, generate_types};
 pub use validator::Validator;

@@ -8,6 +8,7 @@ use crate::layout::source::properties;
 use crate::schema::Body;
 use crate::{FieldShape, Registered, Schema, SchemaLookup, SchemaType, Shape, TableSchema};
 use serde_json::Value;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Member of the schema of a source, whose keys stand for renames that its columns do not show. Stored.
@@ -24,6 +25,10 @@ pub(crate) enum Follow {
     Numbers,
 }
 
+/// The parsed versions of one subject, for a caller that follows several chains of renames. A version
+/// without aliases is `None`.
+pub(crate) type Steps = HashMap<i32, Option<Schema>>;
+
 /// A former name of a field.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Rename {
@@ -36,8 +41,13 @@ pub struct Rename {
 impl Schema {
     /// Gives the version with the id `from` the names that its fields have in the one with the id `to`.
     #[must_use]
-    pub fn with_names_of(
+    pub fn with_names_of(self, ids: [i32; 2], subject: &str, lookup: &dyn SchemaLookup) -> Self {
+        self.with_names_after(&mut Steps::new(), ids, subject, lookup)
+    }
+
+    pub(crate) fn with_names_after(
         mut self,
+        steps: &mut Steps,
         [from, to]: [i32; 2],
         subject: &str,
         lookup: &dyn SchemaLookup,
@@ -54,21 +64,31 @@ impl Schema {
             None => after_last,
         };
         let [start, end] = [place(from, to), place(to, from)];
-        let mut steps = Vec::new();
+        let mut between = Vec::new();
         if self.schema_type() == SchemaType::Avro {
-            let between = (start.min(end)..start.max(end)).skip(1).take(VERSIONS_MAX);
-            steps.extend(between.filter_map(|version| lookup.by_version(subject, version)));
-            steps.retain(|it| it.text.contains("aliases") || !it.references.is_empty());
+            between.extend((start.min(end)..start.max(end)).skip(1).take(VERSIONS_MAX));
         }
         let mut follow = Follow::NewerNames;
         if end < start {
             follow = Follow::OlderNames;
-            steps.reverse();
+            between.reverse();
         }
-        for step in steps.into_iter().chain(lookup.by_id(to)) {
-            if let Ok(other) = Self::of(&step, lookup) {
-                self.follow(&other, follow);
+        let has_aliases =
+            |it: &Registered| it.text.contains("aliases") || !it.references.is_empty();
+        for version in between {
+            let parse = || {
+                Self::of(
+                    &lookup.by_version(subject, version).filter(has_aliases)?,
+                    lookup,
+                )
+                .ok()
+            };
+            if let Some(step) = steps.entry(version).or_insert_with(parse) {
+                self.follow(step, follow);
             }
+        }
+        if let Some(last) = lookup.by_id(to).and_then(|it| Self::of(&it, lookup).ok()) {
+            self.follow(&last, follow);
         }
         self
     }
@@ -111,6 +131,7 @@ pub fn renames(own: &Registered, message: Option<&str>, lookup: &dyn SchemaLooku
     if own.schema_type == SchemaType::Json {
         return all;
     }
+    let mut steps = Steps::new();
     for (_, id) in lookup
         .version_ids(&own.subject)
         .into_iter()
@@ -119,7 +140,7 @@ pub fn renames(own: &Registered, message: Option<&str>, lookup: &dyn SchemaLooku
     {
         if let Some(schema) = lookup.by_id(id).and_then(|it| Schema::of(&it, lookup).ok()) {
             let old = schema.fields_of(message).0;
-            let renamed = schema.with_names_of([id, own.id], &own.subject, lookup);
+            let renamed = schema.with_names_after(&mut steps, [id, own.id], &own.subject, lookup);
             add_renames(&mut all, &[], [&old, &renamed.fields_of(message).0]);
         }
     }

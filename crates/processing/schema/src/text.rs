@@ -5,6 +5,14 @@ use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::collections::HashMap;
 use std::fmt;
 
+/// Returns a message of `serde_json` with the depth at which it stops, which it does not name.
+pub fn with_depth_limit(message: impl fmt::Display) -> String {
+    let named = "recursion limit exceeded: JSON can have at most 127 levels,";
+    message
+        .to_string()
+        .replace("recursion limit exceeded", named)
+}
+
 /// JSON value.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Json {
@@ -17,9 +25,8 @@ pub(crate) enum Json {
 }
 
 impl Json {
-    /// Parses a text. `serde_json` limits the nesting depth to 128.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        serde_json::from_str(text).map_err(|error| error.to_string())
+        serde_json::from_str(text).map_err(with_depth_limit)
     }
 
     /// Returns the member with this name.

@@ -79,8 +79,9 @@ impl Validator {
                 columns,
             } => {
                 let text = value;
-                let value = serde_json::from_slice(value)
-                    .map_err(|error| mismatch(format!("not JSON: {error}")))?;
+                let value = serde_json::from_slice(value).map_err(|error| {
+                    mismatch(format!("not JSON: {}", crate::with_depth_limit(error)))
+                })?;
                 if *depth_max < json::scan::DEPTH_MAX && depth(&value) > *depth_max {
                     return Err(mismatch(format!(
                         "it nests more than {depth_max} deep, the limit for a schema with so many $refs"

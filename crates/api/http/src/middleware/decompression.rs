@@ -3,7 +3,7 @@
 
 use crate::middleware::authorization::{Permission, Policies};
 use crate::ports::Node;
-use crate::response::{error_response, invalid, read_body};
+use crate::response::{error_response, invalid, large_body, read_body};
 use crate::v1::{functions, session, webhooks};
 use axum::body::Bytes;
 use axum::extract::{MatchedPath, Request, State};
@@ -24,7 +24,14 @@ pub async fn decode(
     next: Next,
 ) -> Response {
     if !request.headers().contains_key(CONTENT_ENCODING) {
-        return next.run(request).await;
+        let uri = request.uri().clone();
+        let mut response = next.run(request).await;
+        // The refusal of axum's own extractor is plain text, and lacks the limit.
+        if response.status() == StatusCode::PAYLOAD_TOO_LARGE {
+            response = error_response(uri.path(), large_body().0);
+            *response.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
+        }
+        return response;
     }
     let (mut parts, body) = request.into_parts();
     let is_public = matches!(policies.of(&parts).permission, Permission::Public);

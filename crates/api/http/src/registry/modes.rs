@@ -67,8 +67,12 @@ async fn set(
     Query(Flags { force }): Query<Flags>,
     body: Bytes,
 ) -> RegistryResult<Value> {
-    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let word = body["mode"].as_str().unwrap_or_default().to_uppercase();
+    #[derive(Deserialize, Default)]
+    struct ModeRequest {
+        mode: String,
+    }
+    let request: ModeRequest = serde_json::from_slice(&body).unwrap_or_default();
+    let word = request.mode.to_uppercase();
     let mode = serde_json::from_value(json!(word)).map_err(|_| {
         RegistryError::new(
             42204,

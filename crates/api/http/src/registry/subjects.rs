@@ -221,6 +221,8 @@ struct ReferenceRequest {
 /// Parses a posted schema. Serializers send different content types, so the content type is
 /// ignored.
 fn parse_schema(node: &Node, caller: &Caller, body: &Bytes) -> Result<Schema, RegistryError> {
+    crate::json_size::check_containers(body)
+        .map_err(|error| RegistryError::new(42201, error.message))?;
     let request: SchemaRequest = serde_json::from_slice(body).map_err(|error| {
         RegistryError::new(
             42201,

@@ -203,6 +203,7 @@ async fn snapshot_or_accept(
 }
 
 fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
+    crate::json_size::check_containers(body)?;
     serde_json::from_slice(body)
         .map_err(|error| invalid(format!("the request body is invalid: {error}")))
 }

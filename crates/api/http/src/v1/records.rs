@@ -111,7 +111,7 @@ fn consume_doc() -> RouteDoc {
 async fn produce(
     State(node): State<Arc<Node>>,
     Path(name): Path<String>,
-    JsonBody(produce): JsonBody<Produce>,
+    JsonBody(produce): JsonBody<Produce, true>,
 ) -> ApiResult<Json<Appended>> {
     Ok(Json(node.records().append(&name, &produce).await?))
 }

@@ -22,9 +22,12 @@ impl TableSchema {
         let tables = versions.filter_map(|(version, _)| {
             Self::at(&lookup.by_version(subject, version)?, lookup, meaning).ok()
         });
+        let mut steps = crate::lineage::Steps::new();
         for mut earlier in tables.filter(|it| it.is_record) {
             let ids = [earlier.id, self.version.1];
-            earlier.schema = earlier.schema.with_names_of(ids, subject, lookup);
+            earlier.schema = earlier
+                .schema
+                .with_names_after(&mut steps, ids, subject, lookup);
             let has_grown = match (&mut self.schema.body, &earlier.schema.body) {
                 (Body::Avro(own), Body::Avro(old)) => own.nodes.add_removed_fields(&old.nodes),
                 (Body::Protobuf(own), Body::Protobuf(old)) => {
