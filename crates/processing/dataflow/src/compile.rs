@@ -40,7 +40,9 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::physical_expr::create_physical_expr;
-use millstream_sql_dialect::{compute_early, guard_expression, unsupported};
+use millstream_sql_dialect::{
+    SharedRows, compute_early, guard_expression, optimize_with_shared, unsupported,
+};
 use requirements::Deadline;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,10 +59,17 @@ pub fn compile(
     options: Options,
     find_table: FindTable,
 ) -> Result<Program> {
-    let optimized = optimize::optimize(state, plan)?;
-    let optimized = compute_early(state, optimized, options.lateness_ms.is_some())?;
-    let optimized = guests::extract_calls(optimized)?;
-    let optimized = grouping_sets::expand(clock::split_filters(optimized)?)?;
+    // With a lateness, each reader of a query changes its operators, and so needs a copy.
+    let copies = options.lateness_ms.is_some();
+    let optimized = optimize_with_shared(plan, |plan, is_analyzed| {
+        let start = optimize::Start {
+            is_analyzed,
+            copies,
+        };
+        let optimized = optimize::optimize(state, plan.clone(), start)?;
+        let optimized = compute_early(state, optimized, options.lateness_ms.is_some())?;
+        grouping_sets::expand(clock::split_filters(guests::extract_calls(optimized)?)?)
+    })?;
     let attempt = |options: Options, trusts_table_keys: bool, is_eager: bool| {
         let mut compiler = Compiler {
             state,
@@ -158,6 +167,14 @@ impl<'a> Compiler<'a> {
                 shared.map_or_else(|| self.node(input), Ok)
             })
             .collect::<Result<Vec<_>>>()?;
+        if let Some(query) = SharedRows::of(plan)
+            .filter(|rows| !rows.varies())
+            .map(SharedRows::plan)
+        {
+            let mut drafts = self.drafts.iter();
+            let known = drafts.position(|draft| std::ptr::eq(draft.plan, query));
+            inputs.push(known.map_or_else(|| self.node(query), Ok)?);
+        }
         // A subquery that occurs twice runs once, except for joins and windows, which their parent
         // nodes can still modify.
         let is_shared = !matches!(plan, LogicalPlan::Join(_) | LogicalPlan::Window(_));
@@ -198,6 +215,9 @@ impl<'a> Compiler<'a> {
 
     fn operator(&mut self, plan: &LogicalPlan, inputs: &[usize]) -> Result<Compiled> {
         match plan {
+            LogicalPlan::TableScan(_) if let [query] = inputs => {
+                self.shared_scan(plan.schema(), *query)
+            }
             LogicalPlan::TableScan(scan) => self.scan(scan),
             LogicalPlan::Values(values) => self.values(&values.values, plan.schema()),
             LogicalPlan::EmptyRelation(empty) => self.values(

@@ -21,6 +21,7 @@ mod json;
 mod keys;
 mod nodes;
 mod numbers;
+mod repeats;
 mod results;
 mod set_operations;
 mod texts;
@@ -61,6 +62,7 @@ pub(crate) struct Binder<'a> {
     inlining: Vec<String>,
     /// The number of bodies that have been bound for the outermost call of such a function.
     bodies: Cell<usize>,
+    repeats: repeats::Repeats,
 }
 
 type Scope = HashMap<Column, Value>;
@@ -84,6 +86,7 @@ impl<'a> Binder<'a> {
             parameters: RefCell::default(),
             inlining: Vec::new(),
             bodies: Cell::new(0),
+            repeats: repeats::Repeats::default(),
         }
     }
 

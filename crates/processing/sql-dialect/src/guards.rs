@@ -4,6 +4,7 @@
 
 use crate::functions::kernel::KernelCall;
 use crate::functions::unchecked_formula;
+use crate::sharing::expression::SharedExpression;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::{Case, Cast};
@@ -12,7 +13,7 @@ use datafusion::logical_expr::utils::{merge_schema, split_binary_owned, split_co
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator, binary_expr, lit};
 
 /// Functions that fail on no value.
-const TOTAL: [&str; 5] = [
+pub(crate) const TOTAL: [&str; 5] = [
     "get_field",
     "json_as_text",
     "json_get",
@@ -22,7 +23,7 @@ const TOTAL: [&str; 5] = [
 
 /// Reason why an expression can fail. Conditions run in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Risk {
+pub(crate) enum Risk {
     None,
     Function,
     Cast,
@@ -175,7 +176,7 @@ fn join(parts: impl Iterator<Item = Expr>, op: Operator) -> Expr {
         .unwrap_or_default()
 }
 
-fn risk(expr: &Expr, schema: &DFSchema) -> Risk {
+pub(crate) fn risk(expr: &Expr, schema: &DFSchema) -> Risk {
     let mut highest = Risk::None;
     // The closure returns no errors, so the traversal cannot fail.
     let _ = expr.apply(|part| {
@@ -197,6 +198,7 @@ fn reads_text(args: &[Expr], schema: &DFSchema) -> bool {
 fn own_risk(expr: &Expr, schema: &DFSchema) -> Risk {
     match expr {
         _ if is_division(expr) => Risk::Division,
+        _ if let Some(shared) = SharedExpression::of(expr) => shared.risk,
         Expr::Cast(Cast { expr, field }) if expr.any_column_refs() => {
             let to = field.data_type();
             match expr.get_type(schema) {

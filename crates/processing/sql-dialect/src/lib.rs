@@ -36,6 +36,7 @@ mod plan;
 mod result_types;
 mod semantics;
 mod set_returning;
+mod sharing;
 mod signatures;
 mod sizes;
 mod statement;
@@ -81,6 +82,9 @@ pub use plan::{
 };
 pub use semantics::Semantics;
 pub use set_returning::call_with;
+pub use sharing::expression::shared_parts;
+pub use sharing::queries::{apply_with_shared, copy_shared, map_with_shared, optimize_with_shared};
+pub use sharing::rows::SharedRows;
 pub use signatures::{
     Listed, SqlDefinition, declare_function, declare_sql_function, is_aggregate, is_built_in,
     is_declared, limited_text, list_signatures, written_field,
@@ -91,7 +95,6 @@ pub use statement::{
     statement_kind, unsupported,
 };
 pub use stubs::{WINDOW_TIME, unbound_call, unbound_operator};
-pub use subqueries::SharedRows;
 pub use syntax::calls::cast;
 pub use syntax::schemas::{split_schema, topic_name};
 pub use syntax::system_time::misplaced_system_time;

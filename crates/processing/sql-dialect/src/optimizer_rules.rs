@@ -1,6 +1,6 @@
 //! DataFusion's logical optimizer rules, with exceptions and additions.
 
-use crate::{guards, subqueries};
+use crate::{guards, sharing, subqueries};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::SessionState;
@@ -198,6 +198,9 @@ fn push_down_filter(
             || guards::is_guarded_by_join(&filter.predicate, below)?)
     {
         return Ok(Transformed::no(plan));
+    }
+    if matches!(plan, LogicalPlan::Filter(_)) && sharing::is_on(&config.options()) {
+        return sharing::filters::push_down(plan, config);
     }
     PushDownFilter::new().rewrite(plan, config)
 }

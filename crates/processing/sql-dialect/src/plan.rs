@@ -3,21 +3,21 @@
 use crate::bind::{Binder, Targets};
 use crate::moving_frames::MovingFrames;
 use crate::semantics::{Semantics, check_meaning};
+use crate::sharing::queries::{map_with_shared, optimize_with_shared};
 use crate::stubs::Provider;
 use crate::{
     as_of, chains, coercion, compute_early, functions, guards, lateral, names, opaque_filters,
-    optimizer_rules, orders, result_types, stubs, subqueries, syntax,
+    optimizer_rules, orders, result_types, sharing, stubs, subqueries, syntax,
 };
 use arrow::datatypes::Field;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::execution::{SessionState, SessionStateBuilder};
-use datafusion::logical_expr::{Cast, Expr, LogicalPlan, Projection};
+use datafusion::logical_expr::{Cast, Expr, LogicalPlan, PlanType, Projection, ToStringifiedPlan};
 use datafusion::optimizer::{Optimizer, OptimizerContext};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::planner::PlannerContext;
 use datafusion::sql::sqlparser::ast::Expr as SqlExpr;
-use millstream_upgrade::Meaning;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -58,14 +58,16 @@ pub async fn plan_statement(
     crate::earlier::rewrite(state, &mut statement)?;
     syntax::scalar_tables::rewrite(&mut statement, state);
     let joined = names::resolve(state, &mut statement, true).await?;
-    syntax::standard_sql(&mut statement).map_or(Ok(()), syntax::rewrite)?;
+    let is_sharing = sharing::is_on(state.config_options());
+    syntax::standard_sql(&mut statement).map_or(Ok(()), |sql| syntax::rewrite(sql, is_sharing))?;
     syntax::time_series::rewrite(&mut statement);
     names::repeated::rewrite(&mut statement, &joined);
     names::labels::rewrite(&mut statement);
     as_of::mark(&mut statement)?;
     if let Some(sql) = syntax::standard_sql(&mut statement) {
-        if Semantics::meaning_in(state) >= Meaning::SHARED_PLANS {
+        if is_sharing {
             chains::flatten(sql);
+            stubs::hide_nested_cases(sql);
         }
         stubs::rewrite(sql)?;
     }
@@ -75,10 +77,12 @@ pub async fn plan_statement(
     let mut binder = Binder::new(state);
     let plan = binder.statement(unbound, targets)?;
     result_types::check(plan.schema().fields())?;
-    let plan = lateral::rewrite(plan)?;
+    let plan = map_with_shared(plan, lateral::rewrite)?;
     subqueries::check(&plan)?;
     Ok(Planned {
-        plan: subqueries::rewrite(as_of::expand(plan, state)?)?,
+        plan: map_with_shared(plan, |plan| {
+            subqueries::rewrite(as_of::expand(plan, state)?, is_sharing)
+        })?,
         parameters: binder.into_parameters(),
     })
 }
@@ -95,15 +99,37 @@ pub(crate) fn unbound_expression(
     schema: &DFSchema,
     state: &SessionState,
 ) -> Result<Expr> {
-    syntax::rewrite(&mut expr)?;
+    let is_sharing = sharing::is_on(state.config_options());
+    syntax::rewrite(&mut expr, is_sharing)?;
     stubs::rewrite(&mut expr)?;
+    if is_sharing {
+        stubs::hide_nested_cases(&mut expr);
+    }
     let provider = Provider::new(state);
     (provider.planner()).sql_to_expr(expr, schema, &mut PlannerContext::new())
 }
 
 /// Optimizes the plan of a batch query.
 pub fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
-    finish(state, state.optimize(plan)?)
+    let mut shared = Vec::new();
+    let mut optimized = optimize_with_shared(plan, |part, is_analyzed| {
+        let optimized = finish(
+            state,
+            if is_analyzed {
+                state.optimizer().optimize(part.clone(), state, |_, _| {})?
+            } else {
+                state.optimize(part)?
+            },
+        )?;
+        if matches!(plan, LogicalPlan::Explain(_)) && !std::ptr::eq(plan, part) {
+            shared.push(optimized.to_stringified(PlanType::FinalLogicalPlan));
+        }
+        Ok(optimized)
+    })?;
+    if let LogicalPlan::Explain(explain) = &mut optimized {
+        explain.stringified_plans.extend(shared.into_iter().rev());
+    }
+    Ok(optimized)
 }
 
 /// Like [`optimize`], with one pass of only the rules that a read of few rows needs. The plan must

@@ -9,7 +9,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan};
 /// Returns the size of the largest constant in a plan.
 pub fn constant_bytes_max(plan: &LogicalPlan) -> Result<usize, DataFusionError> {
     let mut largest = 0;
-    plan.apply_with_subqueries(|node| {
+    crate::apply_with_shared(plan, |node| {
         node.apply_expressions(|expr| {
             expr.apply(|inner| {
                 if let Expr::Literal(value, _) = inner {

@@ -9,12 +9,12 @@ mod provider;
 mod syntax;
 
 pub(crate) use provider::{Deferred, Provider};
-pub(crate) use syntax::rewrite;
+pub(crate) use syntax::{hide_nested_cases, rewrite};
 
 use crate::functions::kernel::SIGNATURE;
 use crate::types::Written;
 use arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::{DFSchema, Result, ScalarValue, TableReference, internal_err};
+use datafusion::common::{DFSchema, Result, ScalarValue, TableReference, internal_err, plan_err};
 use datafusion::logical_expr::function::{
     AccumulatorArgs, PartitionEvaluatorArgs, WindowUDFFieldArgs,
 };
@@ -22,7 +22,7 @@ use datafusion::logical_expr::planner::{
     ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr, TypePlanner,
 };
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDFImpl, ColumnarValue, Expr, GetFieldAccess, PartitionEvaluator,
+    Accumulator, AggregateUDFImpl, Case, ColumnarValue, Expr, GetFieldAccess, PartitionEvaluator,
     ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, WindowUDFImpl, lit,
 };
 use datafusion::sql::sqlparser::ast::DataType as SqlType;
@@ -55,7 +55,11 @@ pub(crate) const MEMBER: &str = "__member";
 pub(crate) const IMPLIED: &str = "__implied";
 /// `__chain(first, symbol, operand, ...)` applies operators from left to right. See `chains`.
 pub(crate) const CHAIN: &str = "__chain";
+/// `__case(has_subject, subject, when, then, ..., else)` is a `CASE` with others inside it. DataFusion's
+/// planner would visit the results of each level twice.
+pub(crate) const CASE: &str = "__case";
 const INTERNAL: &[&str] = &[
+    CASE,
     CHAIN,
     ROW,
     MERGED,
@@ -96,6 +100,21 @@ pub fn unbound_operator(left: Expr, symbol: &str, right: Expr) -> Expr {
         is_infix: true,
     };
     ScalarUDF::from(stub).call(vec![left, right])
+}
+
+/// Returns the `CASE` for the arguments of [`CASE`].
+pub(crate) fn case_of(args: &[Expr]) -> Result<Case> {
+    let has_subject = args.first() == Some(&lit(true));
+    let mut args = args.iter().skip(1).cloned().map(Box::new);
+    let subject = has_subject.then(|| args.next()).flatten();
+    let mut branches = Vec::new();
+    loop {
+        match (args.next(), args.next()) {
+            (Some(test), Some(result)) => branches.push((test, result)),
+            _ if branches.is_empty() => return plan_err!("{CASE} is an internal function"),
+            (otherwise, _) => return Ok(Case::new(subject, branches, otherwise)),
+        }
+    }
 }
 
 impl Stub {

@@ -8,8 +8,11 @@ mod domain;
 mod functions;
 mod guarded;
 mod joins;
+mod nested;
 mod shared;
 
+use crate::sharing::queries::{for_uses, is_large, outer_columns};
+use crate::sharing::rows::Stage;
 use crate::statement::unsupported;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result, ScalarValue};
@@ -26,17 +29,24 @@ use std::sync::Arc;
 
 /// Name of the column of a subquery whose test has been rewritten.
 const VALUE: &str = "__value";
+/// Name of the column of a correlated subquery that must become one join, without copies.
+const JOINED_VALUE: &str = "__joined_value";
 /// Alias of the query in `ARRAY(SELECT ...)`.
 pub(crate) const ARRAY: &str = "__array";
 
 pub(crate) use derived::check;
+pub(crate) use domain::{columns, has_order, named, project};
 pub(crate) use joins::SubqueryJoins;
-pub use shared::SharedRows;
+pub(crate) use nested::depth;
+pub(crate) use shared::reads_recursion;
 
-pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(crate) fn rewrite(plan: LogicalPlan, is_sharing: bool) -> Result<LogicalPlan> {
+    let three_valued = |expr| three_valued(expr, is_sharing);
     let plan = guarded::rewrite(plan)?;
     let rewritten = direct::compute_keys(plan)?.transform_up_with_subqueries(|node| match node {
-        LogicalPlan::Filter(_) | LogicalPlan::Join(_) => node.map_expressions(condition),
+        LogicalPlan::Filter(_) | LogicalPlan::Join(_) => {
+            node.map_expressions(|expr| condition(expr, is_sharing))
+        }
         LogicalPlan::Projection(_) => node.map_expressions(|expr| {
             if !expr.exists(|inner| Ok(is_test(inner)))? {
                 return Ok(Transformed::no(expr));
@@ -206,43 +216,61 @@ fn exists_by_count(expr: Expr) -> Result<Transformed<Expr>> {
 }
 
 /// Rewrites an expression for which null and false have the same effect.
-fn condition(expr: Expr) -> Result<Transformed<Expr>> {
+fn condition(expr: Expr, is_sharing: bool) -> Result<Transformed<Expr>> {
+    let three_valued = |expr| three_valued(expr, is_sharing);
     match expr {
         Expr::BinaryExpr(ref binary) if binary.op.is_logic_operator() => {
-            expr.map_children(condition)
+            expr.map_children(|part| condition(part, is_sharing))
         }
         Expr::InSubquery(test) if !test.negated => {
             let value = test.expr.transform_up(three_valued)?.data;
-            Ok(Transformed::yes(has_match(value, named(&test.subquery)?)))
+            Ok(Transformed::yes(has_match(
+                value,
+                named_value(&test.subquery)?,
+            )))
         }
         _ => expr.transform_up(three_valued),
     }
 }
 
-fn three_valued(expr: Expr) -> Result<Transformed<Expr>> {
+fn three_valued(expr: Expr, is_sharing: bool) -> Result<Transformed<Expr>> {
     let is_new = |subquery: &Subquery| {
         !subquery
             .subquery
             .schema()
             .has_column_with_unqualified_name(VALUE)
     };
-    let (value, subquery, negated) = match &expr {
+    let (value, subquery, op, quantifier) = match &expr {
+        Expr::InSubquery(test) if is_new(&test.subquery) && test.negated => (
+            &test.expr,
+            &test.subquery,
+            Operator::NotEq,
+            SetQuantifier::All,
+        ),
         Expr::InSubquery(test) if is_new(&test.subquery) => {
-            (&test.expr, &test.subquery, test.negated)
+            (&test.expr, &test.subquery, Operator::Eq, SetQuantifier::Any)
         }
-        Expr::SetComparison(test) => match (test.op, test.quantifier) {
-            (Operator::Eq, SetQuantifier::Any) => (&test.expr, &test.subquery, false),
-            (Operator::NotEq, SetQuantifier::All) => (&test.expr, &test.subquery, true),
-            _ => {
-                return Ok(Transformed::yes(Expr::SetComparison(SetComparison {
-                    subquery: named(&test.subquery)?,
-                    ..test.clone()
-                })));
-            }
-        },
+        Expr::SetComparison(test) => (&test.expr, &test.subquery, test.op, test.quantifier),
         _ => return Ok(Transformed::no(expr)),
     };
-    let subquery = named(subquery)?;
+    let compared = |subquery| {
+        let test = SetComparison::new(value.clone(), subquery, op, quantifier);
+        Ok(Transformed::yes(Expr::SetComparison(test)))
+    };
+    // The tests for null copy the subquery.
+    let mut subquery = named_value(subquery)?;
+    if is_sharing && is_large(&subquery.subquery, 2) {
+        if !outer_columns(&subquery.subquery).is_empty() {
+            return compared(with_value(&subquery, JOINED_VALUE, |value, _| Ok(value))?);
+        }
+        let rows = for_uses(subquery.subquery.as_ref().clone(), 2, Stage::Bound)?;
+        subquery = subquery.with_plan(Arc::new(rows));
+    }
+    let negated = match (op, quantifier) {
+        (Operator::Eq, SetQuantifier::Any) => false,
+        (Operator::NotEq, SetQuantifier::All) => true,
+        _ => return compared(subquery),
+    };
     let is_unknown = meets_null(value, &subquery)?;
     let found = has_match(value.as_ref().clone(), subquery);
     let null = lit(ScalarValue::Boolean(None));
@@ -253,7 +281,7 @@ fn three_valued(expr: Expr) -> Result<Transformed<Expr>> {
     }))
 }
 
-fn named(subquery: &Subquery) -> Result<Subquery> {
+fn named_value(subquery: &Subquery) -> Result<Subquery> {
     with_value(subquery, VALUE, |value, _| Ok(value))
 }
 

@@ -19,10 +19,10 @@ pub(crate) mod time_series;
 pub(crate) mod time_windows;
 pub(crate) mod using;
 
-use crate::Error;
 use crate::set_returning::call_with;
 use crate::statement::{identifier, unsupported};
 use crate::walk::{walk_expressions, walk_mut};
+use crate::{Error, SqlState};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LimitClause,
@@ -33,9 +33,19 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-pub(crate) fn rewrite(tree: &mut (impl Visit + VisitMut)) -> Result<(), Error> {
+/// Maximum length of an operand that is copied for each pattern or test.
+const REPEATED_BYTES_MAX: usize = 4_000;
+
+pub(crate) fn rewrite(tree: &mut (impl Visit + VisitMut), is_sharing: bool) -> Result<(), Error> {
     let columns = column_names(&*tree);
-    let error = walk_mut(tree, &mut Rewriter { columns }).break_value();
+    let error = walk_mut(
+        tree,
+        &mut Rewriter {
+            columns,
+            is_sharing,
+        },
+    )
+    .break_value();
     error.map_or(Ok(()), Err)
 }
 
@@ -69,6 +79,8 @@ pub(crate) fn normalized(name: &Ident) -> String {
 struct Rewriter {
     /// Names that the statement uses as columns.
     columns: HashSet<String>,
+    /// See [`crate::sharing`].
+    is_sharing: bool,
 }
 
 impl VisitorMut for Rewriter {
@@ -115,7 +127,7 @@ impl VisitorMut for Rewriter {
             .into_iter()
             .flatten()
         {
-            row_values::rewrite_condition(condition);
+            row_values::rewrite_condition(condition, self.is_sharing);
         }
         forms::keep_names(&mut select.projection);
         time_series::name_results(&mut select.projection);
@@ -169,6 +181,9 @@ impl VisitorMut for Rewriter {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        if self.is_sharing {
+            check_repeated(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
+        }
         forms::rewrite(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
         match expr {
             Expr::AtTimeZone {
@@ -194,7 +209,7 @@ impl VisitorMut for Rewriter {
                     *expr = replacement;
                 }
             }
-            _ => match row_values::rewrite(expr) {
+            _ => match row_values::rewrite(expr, self.is_sharing) {
                 Ok(Some(replacement)) => *expr = Expr::Nested(Box::new(replacement)),
                 Ok(None) => {}
                 Err(error) => return ControlFlow::Break(error),
@@ -202,6 +217,32 @@ impl VisitorMut for Rewriter {
         }
         ControlFlow::Continue(())
     }
+}
+
+/// Refuses a long operand that the passes would copy. Those inside it have been copied already.
+fn check_repeated(expr: &Expr) -> Result<(), Error> {
+    let operand = match expr {
+        Expr::InSubquery { expr, .. } if row_values::fields(expr).is_some() => expr,
+        Expr::Like {
+            expr, any, pattern, ..
+        }
+        | Expr::ILike {
+            expr, any, pattern, ..
+        } if *any
+            || matches!(&**pattern, Expr::Function(call) if forms::argument_of_all(call).is_some()) =>
+        {
+            expr
+        }
+        _ => return Ok(()),
+    };
+    let value = operand.to_string().len();
+    if value <= REPEATED_BYTES_MAX {
+        return Ok(());
+    }
+    Err(SqlState::TooLarge.error(format!(
+        "the left side of LIKE ANY, LIKE ALL or a row's IN (SELECT ...) expands to {value} bytes, and the limit is {REPEATED_BYTES_MAX}; \
+         select it as a column of a WITH query"
+    )))
 }
 
 fn has_row_argument(call: &Function) -> bool {

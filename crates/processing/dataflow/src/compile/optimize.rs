@@ -10,7 +10,7 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan, Projection, Volatility};
 use datafusion::optimizer::Optimizer;
-use millstream_sql_dialect::unsupported;
+use millstream_sql_dialect::{copy_shared, unsupported};
 use std::sync::Arc;
 
 /// The optimizer rules of continuous queries, in their order. They determine the layouts of stored
@@ -45,7 +45,18 @@ const RULES: [&str; 27] = [
     "optimize_projections",
 ];
 
-pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
+#[derive(Clone, Copy)]
+pub(super) struct Start {
+    pub(super) is_analyzed: bool,
+    /// Set if each reader of a shared query gets a copy of it.
+    pub(super) copies: bool,
+}
+
+pub(super) fn optimize(
+    state: &SessionState,
+    plan: LogicalPlan,
+    start: Start,
+) -> Result<LogicalPlan> {
     let mut state = state.clone();
     // All subqueries must become joins.
     state
@@ -53,10 +64,23 @@ pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<Logic
         .options_mut()
         .optimizer
         .enable_physical_uncorrelated_scalar_subquery = false;
-    let plan = clock::isolate(plan.clone())?;
-    let analyzed = state
-        .analyzer()
-        .execute_and_check(plan, state.config_options(), |_, _| {})?;
+    let copied = |plan| {
+        if start.copies {
+            copy_shared(plan)
+        } else {
+            Ok(plan)
+        }
+    };
+    let mut analyzed = copied(plan)?;
+    if !start.is_analyzed {
+        let plan = clock::isolate(analyzed)?;
+        let options = state.config_options();
+        analyzed = copied(
+            state
+                .analyzer()
+                .execute_and_check(plan, options, |_, _| {})?,
+        )?;
+    }
     let analyzed = clock::replace_calls(analyzed)?;
     check(&analyzed, check_repeatable)?;
     check(&analyzed, check_single_row)?;

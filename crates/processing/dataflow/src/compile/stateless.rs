@@ -5,9 +5,10 @@ use crate::Emit;
 use crate::delta::Delta;
 use crate::operator::{Operator, unnest};
 use arrow::array::new_null_array;
+use arrow::datatypes::FieldRef;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::split_conjunction;
-use datafusion::logical_expr::{Expr, Unnest};
+use datafusion::logical_expr::{Expr, ExprSchemable, Unnest};
 use millstream_sql_dialect::guard_condition;
 
 impl Compiler<'_> {
@@ -90,6 +91,14 @@ impl Compiler<'_> {
             None => Operator::Project(self.impure_expressions(exprs, schema)?),
         };
         Ok((operator, properties))
+    }
+
+    /// Reads columns of a shared query. Nothing above this node may change the query's operators.
+    pub(super) fn shared_scan(&mut self, columns: &DFSchema, query: usize) -> Result<Compiled> {
+        let read =
+            |one: (_, &FieldRef)| Expr::from(one).cast_to(one.1.data_type(), self.schema(query));
+        let exprs = columns.iter().map(read).collect::<Result<Vec<_>>>()?;
+        self.project(&exprs, query)
     }
 
     pub(super) fn union(&self, inputs: &[usize]) -> Result<Compiled> {

@@ -14,8 +14,8 @@ use datafusion::physical_expr::expressions::{
     Literal, NegativeExpr, NotExpr, TryCastExpr,
 };
 use datafusion::physical_expr::{ScalarFunctionExpr, split_conjunction};
-use millstream_sql_dialect::function_parameters;
 use millstream_sql_dialect::windows::HopStarts;
+use millstream_sql_dialect::{function_parameters, shared_parts};
 use millstream_upgrade::state::digest;
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -132,6 +132,12 @@ impl Rows {
             return shortened(value(literal.value()));
         }
         let arguments = expression.children().into_iter();
+        let function = expression.downcast_ref::<ScalarFunctionExpr>();
+        if let Some(parts) = function.and_then(|function| shared_parts(function.fun())) {
+            let mut inner = self.project(arguments);
+            inner.columns.push("row".to_owned());
+            return call("shared", parts.iter().map(|part| inner.text(part)));
+        }
         call(&operation(expression), arguments.map(|it| self.text(it)))
     }
 }

@@ -18,8 +18,15 @@ const ARITHMETIC: [&str; 8] = ["+", "-", "*", "/", "%", "&", "|", "#"];
 impl Binder<'_> {
     pub(super) fn chain(&mut self, first: &Expr, links: &[Link<'_>]) -> Result<Value> {
         let is_arithmetic = |link: &Link<'_>| ARITHMETIC.contains(&link.0);
+        let start = self.repeats.nodes.get();
         let mut value = self.expr(first)?;
+        let mut previous = "AND";
         for run in links.chunk_by(|a, b| a.0 == b.0 || (is_arithmetic(a) && is_arithmetic(b))) {
+            // The runs so far are the operand of this one, as in `(a AND b OR c) AND d`.
+            if previous != "AND" && value.kind == Type::Boolean && self.is_sharing() {
+                value = self.bounded(value, start, false)?;
+            }
+            previous = run[0].0;
             let is_long = run.len() > SHORT_LINKS_MAX && self.meaning >= Meaning::SHARED_PLANS;
             value = match run[0].0 {
                 "AND" if is_long => self.conditions(value, Operator::And, run)?,

@@ -7,8 +7,8 @@ use crate::functions::time_arithmetic::zero_step;
 use crate::signatures::{Context, Kind, can_cast, has};
 use crate::statement::unsupported;
 use crate::stubs::{
-    ALL, ANY, LABEL, LENGTH, LIST, MEMBER, MERGED, OPERATOR, ROW, SUBSCRIPT, Stub, UNTYPED,
-    WINDOW_TIME, WRITTEN_TYPE,
+    ALL, ANY, CASE, LABEL, LENGTH, LIST, MEMBER, MERGED, OPERATOR, ROW, SUBSCRIPT, Stub, UNTYPED,
+    WINDOW_TIME, WRITTEN_TYPE, case_of,
 };
 use crate::types::{Type, Written};
 use crate::{Error, SqlState, as_of, subqueries};
@@ -25,7 +25,8 @@ use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use std::sync::Arc;
 
 impl Binder<'_> {
-    pub(super) fn expr(&mut self, expr: &Expr) -> Result<Value> {
+    /// Binds the top node of an expression. Its operands go through [`Self::expr`].
+    pub(super) fn node(&mut self, expr: &Expr) -> Result<Value> {
         match expr {
             Expr::Alias(alias) => self.expr(&alias.expr),
             Expr::Column(column) => self.column(column, 0).cloned(),
@@ -44,6 +45,7 @@ impl Binder<'_> {
                 Some((stub, args)) if let Some((first, links)) = stub.chain(args) => {
                     self.chain(first, &links)
                 }
+                Some((stub, args)) if stub.symbol() == CASE => self.case(&case_of(args)?),
                 Some((stub, _)) if has(stub.symbol(), &[Kind::Rows]) => {
                     let what = format!("{}, which returns rows, in this place", stub.symbol());
                     Err(unsupported(&what, "call it in the select list or in FROM").into())

@@ -80,10 +80,14 @@ impl Binder<'_> {
         inner.meaning = body.meaning;
         inner.inlining.clone_from(&self.inlining);
         inner.inlining.push(body.name.clone());
+        // A shared expression needs the types of the columns that the arguments read.
+        inner.scopes.push(self.scope_of(&args));
+        inner.repeats.nodes.set(self.repeats.nodes.get());
         inner.scopes.push(zip(schema.columns(), args).collect());
         inner.bodies.set(self.bodies.get() + 1);
         let value = inner.expr(&unbound)?;
         self.bodies.set(inner.bodies.get());
+        self.repeats.nodes.set(inner.repeats.nodes.get());
         if !can_cast(&value.kind, &body.result, Context::Assignment) {
             let reason = format!(
                 "the body of {} has the type {}, expected {}; cast it, or change RETURNS",

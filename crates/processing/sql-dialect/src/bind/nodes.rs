@@ -17,7 +17,8 @@ use std::iter::zip;
 use std::sync::Arc;
 
 impl Binder<'_> {
-    pub(super) fn plan(&mut self, plan: LogicalPlan) -> Result<Bound> {
+    /// Binds the top node of a plan. Its inputs go through [`Self::plan`].
+    pub(super) fn plan_node(&mut self, plan: LogicalPlan) -> Result<Bound> {
         match plan {
             LogicalPlan::TableScan(scan) => self.scan(scan),
             LogicalPlan::EmptyRelation(_) => Ok(Bound::marked(plan)),
@@ -93,8 +94,11 @@ impl Binder<'_> {
         Ok(Bound::new(LogicalPlan::Join(join), columns))
     }
 
-    fn scan(&self, scan: TableScan) -> Result<Bound> {
+    fn scan(&mut self, scan: TableScan) -> Result<Bound> {
         let source: &dyn Any = scan.source.as_ref();
+        if let Some(query) = source.downcast_ref() {
+            return self.named_query(query, scan.source.clone());
+        }
         let Some(Deferred { columns, table }) = source.downcast_ref() else {
             return Ok(Bound::marked(LogicalPlan::TableScan(scan)));
         };

@@ -2,6 +2,7 @@
 
 use super::{INTERNAL, Stub, StubPlanner};
 use crate::bind::Binder;
+use crate::sharing::{self, named::NamedQueries};
 use crate::signatures::{self, Kind};
 use crate::types::Type;
 use arrow::datatypes::{DataType, Schema, SchemaRef};
@@ -29,6 +30,7 @@ pub(crate) struct Provider<'a> {
     tables: HashMap<ResolvedTableReference, Arc<dyn TableSource>>,
     /// The last two only plan `count(*)`.
     planners: [Arc<dyn ExprPlanner>; 3],
+    relation_planners: Vec<Arc<dyn RelationPlanner>>,
 }
 
 /// A table whose scan `bind` replaces. The plan of a view is bound already, so the planner must not
@@ -48,8 +50,13 @@ impl TableSource for Deferred {
 
 impl<'a> Provider<'a> {
     pub(crate) fn new(state: &'a SessionState) -> Self {
+        let mut relation_planners = state.relation_planners().to_vec();
+        if sharing::is_on(state.config_options()) {
+            relation_planners.push(Arc::new(NamedQueries::default()));
+        }
         Self {
             state,
+            relation_planners,
             tables: HashMap::new(),
             planners: [
                 Arc::new(StubPlanner),
@@ -128,7 +135,7 @@ impl ContextProvider for Provider<'_> {
     }
 
     fn get_relation_planners(&self) -> &[Arc<dyn RelationPlanner>] {
-        self.state.relation_planners()
+        &self.relation_planners
     }
 
     fn get_type_planner(&self) -> Option<Arc<dyn TypePlanner>> {

@@ -1,13 +1,13 @@
 //! Turns the syntax whose types DataFusion's planner would check or convert into calls of stubs.
 //! This is the last pass over the tree, because earlier ones name columns by their texts.
 
-use super::{ALL, ANY, LIST, OPERATOR, UNTYPED};
+use super::{ALL, ANY, CASE, LIST, OPERATOR, UNTYPED};
 use crate::Error;
 use crate::functions::interval_text::interval_literal;
 use crate::set_returning::call_with;
 use crate::syntax::calls::cast;
 use crate::syntax::string;
-use crate::walk::walk_mut;
+use crate::walk::{walk_expressions, walk_expressions_mut, walk_mut};
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
     Interval, Query, SelectItem, SetExpr, Subscript, TableFactor, UnaryOperator, Value, VisitMut,
@@ -17,10 +17,44 @@ use std::ops::ControlFlow;
 
 /// Most digits of a literal that DataFusion reads as a `Decimal128`.
 const DIGITS_MAX: usize = 38;
+/// Most `CASE` expressions inside each other that the planner gets.
+const NESTED_CASES_MAX: usize = 3;
 
 pub(crate) fn rewrite(tree: &mut impl VisitMut) -> Result<(), Error> {
     let error = walk_mut(tree, &mut Rewriter).break_value();
     error.map_or(Ok(()), Err)
+}
+
+/// Turns each `CASE` with several others inside it into a call of [`CASE`].
+pub(crate) fn hide_nested_cases(tree: &mut impl VisitMut) {
+    let _ = walk_expressions_mut(tree, |expr| {
+        let mut cases = 0..NESTED_CASES_MAX;
+        let mut is_too_many = |part: &Expr| match part {
+            Expr::Case { .. } if cases.next().is_none() => ControlFlow::Break(()),
+            Expr::Function(call) if call.name.to_string() == CASE => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        };
+        if matches!(expr, Expr::Case { .. })
+            && walk_expressions(&*expr, &mut is_too_many).is_break()
+            && let Expr::Case {
+                operand,
+                conditions,
+                else_result,
+                ..
+            } = take(expr)
+        {
+            let mut args = vec![Expr::value(Value::Boolean(operand.is_some()))];
+            args.extend(operand.map(|it| *it));
+            args.extend(
+                conditions
+                    .into_iter()
+                    .flat_map(|it| [it.condition, it.result]),
+            );
+            args.extend(else_result.map(|it| *it));
+            *expr = call_with(CASE, args);
+        }
+        ControlFlow::<()>::Continue(())
+    });
 }
 
 /// The planner needs both bounds of a slice such as `a[2:]`.

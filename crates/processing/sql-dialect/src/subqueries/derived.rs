@@ -1,6 +1,8 @@
 //! Refuses queries that rely on the order of a subquery's rows where DataFusion loses it, or on a
 //! WITH query with random results being computed only once.
 
+use crate::apply_with_shared;
+use crate::sharing::rows::SHARED;
 use crate::statement::unsupported;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
@@ -21,13 +23,22 @@ pub(super) const ORDERED: [&str; 9] = [
 
 pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
     let mut volatile: Vec<LogicalPlan> = Vec::new();
-    let checked = plan.apply_with_subqueries(|node| {
+    let mut has_volatile = false;
+    apply_with_shared(plan, |node| {
+        has_volatile |= is_volatile(node)?;
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    let checked = apply_with_shared(plan, |node| {
         match node {
             LogicalPlan::Aggregate(aggregate) if !super::is_array(aggregate) => {
                 check_order(&aggregate.aggr_expr, &aggregate.input)?
             }
             LogicalPlan::Window(window) => check_order(&window.window_expr, &window.input)?,
-            LogicalPlan::SubqueryAlias(alias) if alias.input.exists(is_volatile)? => {
+            LogicalPlan::SubqueryAlias(alias)
+                if has_volatile
+                    && !alias.alias.table().starts_with(SHARED)
+                    && alias.input.exists(is_volatile)? =>
+            {
                 if volatile.contains(node) {
                     let what = format!("reading {} twice, which has random results,", alias.alias);
                     return Err(

@@ -29,6 +29,12 @@ pub(super) fn is_direct(expr: &Expr, outer: &DFSchema) -> bool {
                 && matches!(limit.get_fetch_type(), Ok(FetchType::Literal(Some(1..))))
                 && conditions_move(&limit.input, false)
         }
+        _ if plan
+            .schema()
+            .has_column_with_unqualified_name(super::JOINED_VALUE) =>
+        {
+            false
+        }
         // The left side moves into the subquery, where a table of the same name would hide it.
         (Expr::SetComparison(test), _) => {
             let columns = test.expr.column_refs();

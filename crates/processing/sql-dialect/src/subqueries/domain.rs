@@ -43,14 +43,14 @@ pub(super) struct Domain<'a> {
 /// Names the new columns of a plan, and the rows of its domains.
 pub(super) struct Names {
     aliases: AliasGenerator,
-    pub(super) allow_digests: bool,
+    pub(super) is_sharing: bool,
 }
 
 impl Names {
     pub(super) fn new(options: &ConfigOptions) -> Self {
         Self {
             aliases: AliasGenerator::new(),
-            allow_digests: Semantics::meaning_of(options) >= Meaning::SHARED_PLANS,
+            is_sharing: Semantics::meaning_of(options) >= Meaning::SHARED_PLANS,
         }
     }
 
@@ -421,7 +421,7 @@ pub(super) fn lateral_columns(join: &Join) -> Vec<Column> {
 }
 
 /// Returns whether the rows of a plan have an order on which a query can rely.
-pub(super) fn has_order(plan: &LogicalPlan) -> bool {
+pub(crate) fn has_order(plan: &LogicalPlan) -> bool {
     use LogicalPlan as P;
     match plan {
         P::Sort(_) | P::Unnest(_) | P::Distinct(Distinct::On(_)) => true,
@@ -432,16 +432,16 @@ pub(super) fn has_order(plan: &LogicalPlan) -> bool {
     }
 }
 
-pub(super) fn columns(schema: &DFSchema) -> Vec<Expr> {
+pub(crate) fn columns(schema: &DFSchema) -> Vec<Expr> {
     schema.columns().into_iter().map(Expr::Column).collect()
 }
 
-pub(super) fn project(input: LogicalPlan, exprs: Vec<Expr>) -> Result<LogicalPlan> {
+pub(crate) fn project(input: LogicalPlan, exprs: Vec<Expr>) -> Result<LogicalPlan> {
     Projection::try_new(exprs, Arc::new(input)).map(LogicalPlan::Projection)
 }
 
 /// Gives expressions the names of the columns of `schema`.
-pub(super) fn named(exprs: Vec<Expr>, schema: &DFSchema) -> Vec<Expr> {
+pub(crate) fn named(exprs: Vec<Expr>, schema: &DFSchema) -> Vec<Expr> {
     let pairs = exprs.into_iter().zip(schema.columns());
     Vec::from_iter(pairs.map(|(expr, to)| expr.unalias().alias_qualified(to.relation, to.name)))
 }

@@ -6,7 +6,9 @@ use super::direct::{is_direct, is_direct_join, is_total};
 use super::domain::{Domain, Names, columns, lateral_columns, project, references};
 use super::functions::{packed, single_value};
 use super::shared::repeatable;
-use super::{has_expression, has_part, is_array, is_test, keeping_names, subquery_of};
+use super::{has_expression, has_part, is_array, is_test, keeping_names, nested, subquery_of};
+use crate::sharing::queries::{check_copies, for_uses};
+use crate::sharing::rows::Stage;
 use crate::statement::unsupported;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
@@ -36,10 +38,24 @@ impl AnalyzerRule for SubqueryJoins {
             let node = if is_changed { with_nulls(node)? } else { node };
             let rewritten = rewrite(node, &names)?.transform_data(nullable_subqueries)?;
             is_changed |= rewritten.transformed;
+            // Each query around this one adds copies of its domain.
+            if names.is_sharing && rewritten.transformed && !references(&rewritten.data).is_empty()
+            {
+                check_copies(&rewritten.data)?;
+            }
             Ok(rewritten)
         });
+        if names.is_sharing {
+            return nested::flatten(rewritten?.data, options);
+        }
         Ok(rewritten?.data)
     }
+}
+
+/// Returns the form of an outer query that can also be copied for a domain.
+fn copyable(outer: LogicalPlan, names: &Names) -> Result<LogicalPlan> {
+    let uses = if names.is_sharing { 2 } else { 1 };
+    for_uses(repeatable(outer)?, uses, Stage::Analyzed)
 }
 
 /// DataFusion overlooks that a scalar subquery without a row is null, also if its column never is.
@@ -145,9 +161,7 @@ fn domain<'a>(outer: &'a LogicalPlan, subquery: &LogicalPlan, names: &'a Names) 
     };
     let unnests = subquery.exists(|node| Ok(matches!(node, LogicalPlan::Unnest(_))));
     Domain {
-        has_digest: names.allow_digests
-            && columns.iter().any(is_wide)
-            && matches!(unnests, Ok(true)),
+        has_digest: names.is_sharing && columns.iter().any(is_wide) && matches!(unnests, Ok(true)),
         outer,
         columns,
         names,
@@ -158,7 +172,7 @@ fn lateral(mut join: Join, names: &Names) -> Result<LogicalPlan> {
     if !matches!(join.join_type, JoinType::Inner | JoinType::Left) {
         return Err(unsupported("LATERAL in a right or full join", "use LEFT JOIN").into());
     }
-    let outer = repeatable(join.left.as_ref().clone())?;
+    let outer = copyable(join.left.as_ref().clone(), names)?;
     let domain = domain(&outer, &join.right, names);
     let rows = domain.rows(&join.right, false)?;
     let same_id = rows.keys.first().map(|id| domain.id().eq(id.clone()));
@@ -191,7 +205,7 @@ fn in_join_condition(mut join: Join, names: &Names) -> Result<LogicalPlan> {
 }
 
 fn in_expressions(node: LogicalPlan, names: &Names) -> Result<LogicalPlan> {
-    let outer = repeatable(input_of(&node)?)?;
+    let outer = copyable(input_of(&node)?, names)?;
     let mut input = Input {
         joined: outer.clone(),
         outer,
@@ -298,7 +312,7 @@ impl Input<'_> {
             self.joined.schema().has_column(one) && !self.outer.schema().has_column(one)
         };
         if references(subquery).iter().any(is_result) {
-            self.joined = repeatable(self.joined.clone())?;
+            self.joined = copyable(self.joined.clone(), self.names)?;
             self.outer = self.joined.clone();
         }
         let domain = domain(&self.outer, subquery, self.names);

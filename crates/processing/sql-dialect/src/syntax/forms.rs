@@ -160,7 +160,7 @@ fn each_pattern(expr: &Expr) -> Result<Option<Expr>, Error> {
 }
 
 /// The parser reads `ALL (list)` after `LIKE` as a call.
-fn argument_of_all(call: &Function) -> Option<&Expr> {
+pub(super) fn argument_of_all(call: &Function) -> Option<&Expr> {
     let is_all = call.name.to_string().eq_ignore_ascii_case("all");
     match super::plain_arguments(call).filter(|_| is_all)?.as_slice() {
         [list] => Some(*list),

@@ -5,17 +5,21 @@ use super::plain_arguments;
 use crate::Error;
 use crate::grammar::Postgres;
 use crate::names::repeated;
+use crate::sharing::named::{DEFINITION, REPETITION};
 use crate::statement::unsupported;
+use crate::walk::walk_expressions;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator as Op, Expr, Ident, Query, SetExpr, TableFactor, UnaryOperator, Value,
 };
 use datafusion::sql::sqlparser::parser::Parser;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::ControlFlow;
 
 /// Limits for a row whose fields are repeated in the result.
 const REPEATED_BYTES_MAX: usize = 500;
 const REPEATED_FIELDS_MAX: usize = 16;
 
-pub(super) fn rewrite(expr: &Expr) -> Result<Option<Expr>, Error> {
+pub(super) fn rewrite(expr: &Expr, is_sharing: bool) -> Result<Option<Expr>, Error> {
     Ok(match expr {
         Expr::IsNull(row) => test_fields(row, Expr::IsNull),
         Expr::IsNotNull(row) => test_fields(row, Expr::IsNotNull),
@@ -51,20 +55,22 @@ pub(super) fn rewrite(expr: &Expr) -> Result<Option<Expr>, Error> {
             let found = tests.and_then(|tests| combine(tests, &Op::Or));
             if *negated { found.map(not) } else { found }
         }
-        Expr::InSubquery { negated, .. } => membership(expr).map(|[found, is_unknown]| {
-            let null = binary(is_unknown, &Op::And, Expr::value(Value::Null));
-            let found = binary(found, &Op::Or, null);
-            if *negated { not(found) } else { found }
-        }),
+        Expr::InSubquery { negated, .. } => {
+            membership(expr, is_sharing).map(|[found, is_unknown]| {
+                let null = binary(is_unknown, &Op::And, Expr::value(Value::Null));
+                let found = binary(found, &Op::Or, null);
+                if *negated { not(found) } else { found }
+            })
+        }
         _ => None,
     })
 }
 
 /// Rewrites `(a, b) IN (SELECT ...)` in a condition, for which null and false have the same effect.
-pub(super) fn rewrite_condition(condition: &mut Expr) {
+pub(super) fn rewrite_condition(condition: &mut Expr, is_sharing: bool) {
     let mut parts = vec![condition];
     while let Some(part) = parts.pop() {
-        if let Some([found, is_unknown]) = membership(part) {
+        if let Some([found, is_unknown]) = membership(part, is_sharing) {
             *part = nested(match part {
                 Expr::InSubquery { negated: false, .. } => found,
                 _ => binary(not(found), &Op::And, not(is_unknown)),
@@ -85,7 +91,7 @@ pub(super) fn rewrite_condition(condition: &mut Expr) {
 
 /// For `(a, b) IN (SELECT ...)`, returns whether a row is equal, and whether a comparison is null.
 /// Only the first test is a join by keys, so the second one compares only the rows with a null.
-fn membership(test: &Expr) -> Option<[Expr; 2]> {
+fn membership(test: &Expr, is_sharing: bool) -> Option<[Expr; 2]> {
     let Expr::InSubquery { expr, subquery, .. } = test else {
         return None;
     };
@@ -95,9 +101,17 @@ fn membership(test: &Expr) -> Option<[Expr; 2]> {
     let other = Expr::Tuple(columns);
     let mut rows = subquery.clone();
     repeated::rewrite_subquery(&mut rows);
-    let select = |item: &str, condition: Expr| -> Option<Box<Query>> {
+    // A subquery with another one inside it is written once, so that the copies do not multiply.
+    let is_subquery = |part: &Expr| match part {
+        Expr::InSubquery { .. } | Expr::Exists { .. } => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    let is_nested = is_sharing && walk_expressions(&rows, is_subquery).is_break();
+    let key = is_nested.then(|| BuildHasherDefault::<DefaultHasher>::new().hash_one(&rows));
+    let select = |item: &str, condition: Expr, prefix: &str| -> Option<Box<Query>> {
+        let alias = key.map_or("__rows".to_owned(), |key| format!("{prefix}{key}"));
         let text = format!(
-            "SELECT {item} FROM (SELECT 1) AS __rows({})",
+            "SELECT {item} FROM (SELECT 1) AS {alias}({})",
             names.join(", ")
         );
         let mut parser = Parser::new(&Postgres).try_with_sql(&text).ok()?;
@@ -105,7 +119,9 @@ fn membership(test: &Expr) -> Option<[Expr; 2]> {
         if let SetExpr::Select(select) = query.body.as_mut()
             && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
         {
-            subquery.clone_from(&rows);
+            if !is_nested || prefix == DEFINITION {
+                subquery.clone_from(&rows);
+            }
             select.selection = Some(condition);
         }
         Some(query)
@@ -121,10 +137,10 @@ fn membership(test: &Expr) -> Option<[Expr; 2]> {
         Some(binary(has_null, &Op::And, is_unknown.clone()))
     };
     // Unlike EXISTS, a count leaves out the outer rows without a null before it compares.
-    let in_own = Expr::Subquery(select("count(*) > 0", with_null(expr)?)?);
-    let in_other = exists(select("1", with_null(&other)?)?);
+    let in_own = Expr::Subquery(select("count(*) > 0", with_null(expr)?, REPETITION)?);
+    let in_other = exists(select("1", with_null(&other)?, REPETITION)?);
     Some([
-        exists(select("1", is_equal)?),
+        exists(select("1", is_equal, DEFINITION)?),
         binary(in_other, &Op::Or, in_own),
     ])
 }

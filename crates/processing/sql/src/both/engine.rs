@@ -46,7 +46,7 @@ use millstream_lake::Lake;
 use millstream_runtime::{Compute, Runtime};
 use millstream_schema::{SchemaLookup, UTC};
 use millstream_sql_dialect::{
-    ScalarFunctions, build_session, constant_bytes_max, optimize, parse_query,
+    ScalarFunctions, apply_with_shared, build_session, constant_bytes_max, optimize, parse_query,
 };
 use millstream_task::{Deployment, FunctionRunner, Topics};
 use millstream_upgrade::Meaning;
@@ -524,7 +524,7 @@ fn share_hash_tables(state: &mut SessionState, factor: usize) {
 /// Returns whether a plan reads a topic, whose records can be large.
 fn reads_topics(plan: &LogicalPlan) -> Result<bool, DataFusionError> {
     let mut found = false;
-    plan.apply_with_subqueries(|node| {
+    apply_with_shared(plan, |node| {
         if let LogicalPlan::TableScan(scan) = node {
             let provider = source_as_provider(&scan.source)?;
             let provider: &dyn Any = provider.as_ref();

@@ -25,6 +25,8 @@ use datafusion::sql::sqlparser::ast::Statement as Sql;
 use millstream_sql_dialect::{Planned, check_distinct, name_columns, parse_query};
 use millstream_types::ErrorKind;
 use millstream_upgrade::Meaning;
+use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -36,6 +38,8 @@ pub(crate) struct Planner {
     pub(crate) meaning: Meaning,
     /// Views that are being planned, outermost first.
     views: Vec<String>,
+    /// Plans of views by name and depth. Several passes open each table of a statement.
+    planned_views: Arc<Mutex<HashMap<(String, usize), LogicalPlan>>>,
     /// Set once any view was planned.
     has_views: Arc<AtomicBool>,
     /// Set after the check of permissions. Later lookups of tables come from `information_schema`.
@@ -49,6 +53,7 @@ impl Planner {
             meaning: context.semantics.meaning,
             context,
             views: Vec::new(),
+            planned_views: Arc::default(),
             has_views: Arc::default(),
             is_planned: Arc::default(),
         }
@@ -90,6 +95,12 @@ impl Planner {
             ));
         }
         self.has_views.store(true, Ordering::Relaxed);
+        let key = (self.context.log.as_of.is_none()).then(|| (name.to_owned(), self.views.len()));
+        if let Some(plan) =
+            (key.as_ref()).and_then(|key| self.planned_views.lock().get(key).cloned())
+        {
+            return Ok(plan);
+        }
         let mut inner = self.clone();
         inner.views.push(name.to_owned());
         inner.meaning = meaning;
@@ -113,6 +124,7 @@ impl Planner {
             planned => planned?,
         };
         check_distinct(plan.schema().fields().iter().map(|field| field.name()))?;
+        (self.planned_views.lock()).extend(key.map(|key| (key, plan.clone())));
         Ok(plan)
     }
 

@@ -16,6 +16,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::TryStreamExt;
+use millstream_sql_dialect::copy_shared;
 use std::sync::Arc;
 
 /// Number of files in one merge, which keeps four batches of each in memory.
@@ -52,7 +53,9 @@ pub(crate) async fn execute(
     options.sort_spill_reservation_bytes = 0;
     // A sort that joins its batches can grow at a moment when it cannot spill.
     options.sort_in_place_threshold_bytes = 0;
-    let (_, plan) = physical_plan(&mut state, context, logical).await?;
+    // The rows of a shared query must fit into memory, and those of its copies need not.
+    let logical = copy_shared(logical.clone()).unwrap_or_else(|_| logical.clone());
+    let (_, plan) = physical_plan(&mut state, context, &logical).await?;
     let schema = plan.schema();
     let rows = execute_stream(plan, crate::both::engine::task_context(&state))?
         .map_err(move |error| files.failure().map_or(error, DataFusionError::from));

@@ -8,7 +8,7 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use millstream_schema::layout::{Layout, METADATA, Part, TYPED_KEY};
-use millstream_sql_dialect::unsupported;
+use millstream_sql_dialect::{apply_with_shared, unsupported};
 use std::collections::HashSet;
 
 /// Types of the inferred structs that a statement reads, and of the arrays of them.
@@ -47,7 +47,7 @@ impl SampledTypes {
         if self.0.is_empty() {
             return Ok(());
         }
-        let checked = plan.apply_with_subqueries(|node| {
+        let checked = apply_with_shared(plan, |node| {
             let schema = merge_schema(&node.inputs());
             node.apply_expressions(|expr| expr.apply(|part| self.check_part(part, &schema)))
         });
@@ -109,7 +109,9 @@ pub(crate) fn used_fields(plan: &LogicalPlan) -> Result<Vec<String>> {
         paths.push(path);
         Ok(TreeNodeRecursion::Jump)
     };
-    plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(&mut visit)))?;
+    apply_with_shared(plan, |node| {
+        node.apply_expressions(|expr| expr.apply(&mut visit))
+    })?;
     Ok(paths)
 }
 

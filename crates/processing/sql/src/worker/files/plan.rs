@@ -21,6 +21,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_plan::ExecutionPlan;
 use millstream_schema::layout::{OFFSET, Rows};
+use millstream_sql_dialect::{apply_with_shared, copy_shared, map_with_shared};
 use millstream_task::TopicView;
 use millstream_types::TopicConfig;
 use std::any::Any;
@@ -36,7 +37,7 @@ const NOTICE_RECORDS_MIN: u64 = 1_000_000;
 /// and `latest` read the log.
 pub(crate) fn with_tables(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut tables: HashMap<_, Arc<dyn TableProvider>> = HashMap::new();
-    let changed = plan.transform_up_with_subqueries(|mut node| {
+    let mut change = |mut node: LogicalPlan| {
         if let LogicalPlan::TableScan(scan) = &mut node {
             let provider = source_as_provider(&scan.source)?;
             let provider: &dyn Any = provider.as_ref();
@@ -55,15 +56,17 @@ pub(crate) fn with_tables(plan: LogicalPlan) -> Result<LogicalPlan> {
             }
         }
         Ok(Transformed::no(node))
-    });
-    Ok(changed?.data)
+    };
+    map_with_shared(plan, |plan| {
+        Ok(plan.transform_up_with_subqueries(&mut change)?.data)
+    })
 }
 
 /// Returns whether a plan passes on the rows of files one by one. It then needs a single stream to
 /// keep the order of each partition, which a copy into another topic relies on.
 pub(crate) fn keeps_order(plan: &LogicalPlan) -> Result<bool> {
     let mut has_files = false;
-    plan.apply_with_subqueries(|node| {
+    apply_with_shared(plan, |node| {
         if let LogicalPlan::TableScan(scan) = node {
             let provider = source_as_provider(&scan.source)?;
             let provider: &dyn Any = provider.as_ref();
@@ -80,6 +83,12 @@ pub(crate) async fn in_log_order(
     state: &mut SessionState,
     plan: LogicalPlan,
 ) -> Result<LogicalPlan> {
+    // The sorts below need to see each scan.
+    let plan = if combines_rows(&plan)? {
+        plan
+    } else {
+        copy_shared(plan)?
+    };
     if plan.exists(|node| Ok(is_combining(node)))? {
         return Ok(plan);
     }
@@ -221,7 +230,7 @@ fn is_kept_quarantine(table: &TopicTable) -> bool {
 
 fn combines_rows(plan: &LogicalPlan) -> Result<bool> {
     let mut found = false;
-    plan.apply_with_subqueries(|node| {
+    apply_with_shared(plan, |node| {
         found |= is_combining(node);
         Ok(TreeNodeRecursion::Continue)
     })?;

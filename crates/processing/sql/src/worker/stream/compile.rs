@@ -29,8 +29,9 @@ use millstream_dataflow::{Unnest, with_marks};
 use millstream_schema::layout::{Layout, TIMESTAMP};
 use millstream_schema::{Encoder, SchemaType, keyword};
 use millstream_sql_dialect::{
-    CHANGES_SUFFIX, LATEST_SUFFIX, compute_early, guard_condition, guard_expression, is_encoded,
-    may_differ, name_columns, parse_continuous_query, resolve_names, typed_column, unsupported,
+    CHANGES_SUFFIX, LATEST_SUFFIX, SharedRows, apply_with_shared, compute_early, guard_condition,
+    guard_expression, is_encoded, may_differ, name_columns, parse_continuous_query, resolve_names,
+    typed_column, unsupported,
 };
 use millstream_upgrade::Meaning;
 use std::any::Any;
@@ -185,9 +186,10 @@ pub(crate) async fn spec(
 
 /// Returns whether a plan reads a `"table$changes"`.
 fn reads_changes(plan: &LogicalPlan) -> bool {
-    let found = plan.exists(|node| {
-        Ok(matches!(node, LogicalPlan::TableScan(scan) if scan.table_name.table().ends_with(CHANGES_SUFFIX)))
-    });
+    let is_changes = |node: &LogicalPlan| matches!(node, LogicalPlan::TableScan(scan) if scan.table_name.table().ends_with(CHANGES_SUFFIX));
+    let is_shared =
+        |node: &LogicalPlan| SharedRows::of(node).is_some() && input::has_node(node, is_changes);
+    let found = plan.exists(|node| Ok(is_changes(node) || is_shared(node)));
     found.unwrap_or_default()
 }
 
@@ -195,7 +197,7 @@ fn reads_changes(plan: &LogicalPlan) -> bool {
 fn history_inputs(plan: &LogicalPlan) -> Result<Vec<String>, Error> {
     let mut names = std::collections::BTreeSet::new();
     // The closure returns no errors, so the traversal cannot fail.
-    let _ = plan.apply_with_subqueries(|node| {
+    let _ = apply_with_shared(plan, |node| {
         if let LogicalPlan::TableScan(scan) = node {
             let name = scan.table_name.table();
             let name = name.trim_end_matches(LATEST_SUFFIX);

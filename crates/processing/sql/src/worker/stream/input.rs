@@ -6,18 +6,37 @@ use crate::both::topic::table::TopicTable;
 use crate::both::view::table::ViewTable;
 use datafusion::catalog::TableProvider;
 use datafusion::common::Result;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::{JoinType, LogicalPlan};
 use millstream_schema::FormerValues;
 use millstream_schema::layout::Layout;
-use millstream_sql_dialect::LATEST_SUFFIX;
+use millstream_sql_dialect::{LATEST_SUFFIX, apply_with_shared, copy_shared};
 use std::any::Any;
 use std::sync::Arc;
 
 /// Lets a stream read the changes of its input. Each part of a union has an input of its own, and
 /// so has each side of an `ASOF JOIN`.
-pub(super) fn read_changes(mut plan: LogicalPlan, has_lateness: bool) -> Result<LogicalPlan> {
+pub(super) fn read_changes(plan: LogicalPlan, has_lateness: bool) -> Result<LogicalPlan> {
+    if !has_node(&plan, |node| changes_of(node).is_some()) {
+        return Ok(plan);
+    }
+    // One reader of a shared query can be the input, and another a lookup.
+    with_changes(copy_shared(plan)?, has_lateness)
+}
+
+/// Returns whether a plan, a subquery or a shared query has such a node.
+pub(super) fn has_node(plan: &LogicalPlan, matches: impl Fn(&LogicalPlan) -> bool) -> bool {
+    let mut is_found = false;
+    // The closure returns no errors, so the traversal cannot fail.
+    let _ = apply_with_shared(plan, |node| {
+        is_found |= matches(node);
+        Ok(TreeNodeRecursion::Continue)
+    });
+    is_found
+}
+
+fn with_changes(mut plan: LogicalPlan, has_lateness: bool) -> Result<LogicalPlan> {
     if let Some(table) = changes_of(&plan)
         && let LogicalPlan::TableScan(scan) = &mut plan
     {
@@ -31,7 +50,7 @@ pub(super) fn read_changes(mut plan: LogicalPlan, has_lateness: bool) -> Result<
         if side.is_some_and(|side| side + 1 != index) {
             return Ok(Transformed::no(child));
         }
-        read_changes(child, has_lateness).map(Transformed::yes)
+        with_changes(child, has_lateness).map(Transformed::yes)
     });
     Ok(changed?.data)
 }

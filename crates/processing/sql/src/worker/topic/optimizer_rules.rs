@@ -23,6 +23,9 @@ use std::sync::Arc;
 /// Largest `LIMIT` with `OFFSET` for which an aggregate keeps only its first groups.
 const TOP_GROUPS_MAX: usize = 1_024;
 
+/// Most projections in a row whose expressions DataFusion may merge.
+const CHAINED_PROJECTIONS_MAX: usize = 5;
+
 type Rule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
 /// Returns DataFusion's physical optimizer rules with the exceptions, and ours for indexes.
@@ -40,6 +43,7 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
                 node.name() == "RecursiveQueryExec"
                     || repeats_column_name(node)
                     || publishes_wrong_bounds(node)
+                    || ends_long_chain(node)
             },
         }),
         // A filter such as `a = 1` claims one distinct value, also if its estimated rows are none.
@@ -53,7 +57,9 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
         }),
         "ProjectionPushdown" => Arc::new(ConditionalRule {
             rule: Arc::new(KeepFiltersFirst(rule)),
-            skips: |node| is_projecting_filter(node) || has_guarded_pairs(node),
+            skips: |node| {
+                is_projecting_filter(node) || has_guarded_pairs(node) || ends_long_chain(node)
+            },
         }),
         "SanityCheckPlan" => rule,
         _ => Arc::new(ConditionalRule {
@@ -83,6 +89,24 @@ fn hides_group_column(node: &dyn ExecutionPlan) -> bool {
             && formulas.any(|item| schema.column_with_name(&item.alias).is_some()))
     };
     projection.input().exists(is_hidden).unwrap_or(true)
+}
+
+/// Returns whether a node is the last of many projections in a row that compute columns. DataFusion
+/// would put each expression into the next ones, or into a filter, and the copies would multiply.
+fn ends_long_chain(node: &dyn ExecutionPlan) -> bool {
+    let inputs = std::iter::successors(Some(node), |node| match node.children()[..] {
+        [input] if !node.is::<AggregateExec>() => Some(input.as_ref()),
+        _ => None,
+    });
+    let is_computing = |node: &&dyn ExecutionPlan| {
+        let projection = node.downcast_ref::<ProjectionExec>();
+        projection.is_some_and(|it| it.expr().iter().any(|one| !one.expr.is::<Column>()))
+    };
+    is_computing(&node)
+        && inputs
+            .filter(is_computing)
+            .nth(CHAINED_PROJECTIONS_MAX)
+            .is_some()
 }
 
 /// Returns whether a join without keys has `CASE` in its condition. DataFusion would compute the

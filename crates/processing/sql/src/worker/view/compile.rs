@@ -18,7 +18,9 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use millstream_dataflow::{self as dataflow, Changes, ColumnTimes, Emit, Key, Options, Program};
 use millstream_schema::{key_subject, keyword, value_subject};
-use millstream_sql_dialect::{CHANGES_SUFFIX, as_of_versions, check_distinct, unsupported};
+use millstream_sql_dialect::{
+    CHANGES_SUFFIX, apply_with_shared, as_of_versions, check_distinct, unsupported,
+};
 use millstream_task::{StateLayout, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan};
 use millstream_upgrade::state::digest;
 use std::any::Any;
@@ -47,7 +49,7 @@ pub(crate) struct PlanCounts {
 impl PlanCounts {
     pub(crate) fn of(plan: &LogicalPlan) -> Result<Self, Error> {
         let mut counts = Self::default();
-        let visited = plan.apply_with_subqueries(|node| {
+        let visited = apply_with_shared(plan, |node| {
             counts.joins += usize::from(matches!(node, LogicalPlan::Join(_)));
             counts.unions += usize::from(matches!(node, LogicalPlan::Union(_)));
             counts.subqueries += usize::from(matches!(node, LogicalPlan::Subquery(_)));

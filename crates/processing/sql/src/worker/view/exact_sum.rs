@@ -19,6 +19,10 @@ struct ExactSum {
 }
 
 pub(crate) fn replace_sums(plan: LogicalPlan) -> Result<LogicalPlan> {
+    millstream_sql_dialect::map_with_shared(plan, replace_own_sums)
+}
+
+fn replace_own_sums(plan: LogicalPlan) -> Result<LogicalPlan> {
     // The optimizer would add up partial results of a function with the name `sum`.
     let sum = function("exact_sum", false);
     let average = function("exact_avg", true);

@@ -1,0 +1,128 @@
+//! Bounds the growth of conditions on their way to the scans. Below a projection, a condition has a
+//! copy of the expression of each column that it reads.
+
+use super::expression::{Place, SharedExpression, weight};
+use crate::guards::{can_fail, needs_guard};
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::utils::{conjunction, split_conjunction};
+use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
+use datafusion::optimizer::push_down_filter::PushDownFilter;
+use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A condition stays where it is if more projections than this compute its columns, one from the
+/// other. No scan could use it.
+const COMPUTATIONS_MAX: usize = 3;
+/// A condition of more [`weight`] is shared before it grows.
+const WEIGHT_MAX: usize = 200;
+
+/// Moves the filters at the top of a plan below the next node.
+pub(crate) fn push_down(
+    plan: LogicalPlan,
+    config: &dyn OptimizerConfig,
+) -> Result<Transformed<LogicalPlan>> {
+    let mut parts = Vec::new();
+    let mut input = &plan;
+    while let LogicalPlan::Filter(filter) = input {
+        parts.splice(..0, split_conjunction(&filter.predicate));
+        input = &filter.input;
+    }
+    let exprs = match input {
+        LogicalPlan::Projection(projection) => &projection.expr[..],
+        LogicalPlan::Aggregate(aggregate) => &aggregate.group_expr[..],
+        _ => &[],
+    };
+    let rule = PushDownFilter::new();
+    if !exprs.iter().any(is_computed) {
+        return rule.rewrite(plan, config);
+    }
+    let schema = input.schema();
+    let grows = |part: &Expr| {
+        let mut read = positions([part], schema).into_iter();
+        read.any(|at| exprs.get(at).is_some_and(is_computed))
+    };
+    // A condition must not pass one that guards it.
+    let (late, early): (Vec<_>, Vec<_>) =
+        (parts.iter().copied()).partition(|part| grows(part) || needs_guard(part, schema));
+    let counts = late.iter().map(|part| computations(part, input));
+    let counts = counts.collect::<Option<Vec<_>>>().unwrap_or_default();
+    if counts.iter().any(|count| *count > COMPUTATIONS_MAX) {
+        if early.is_empty() {
+            return Ok(Transformed::no(plan));
+        }
+        let below = rule.rewrite(filtered(input.clone(), early.into_iter().cloned()), config)?;
+        let all = filtered(below.data, late.into_iter().cloned());
+        return Ok(Transformed::yes(all));
+    }
+    let is_large = |part: &Expr| grows(part) && weight(part) > WEIGHT_MAX && !part.is_volatile();
+    if !late.into_iter().any(is_large) {
+        return rule.rewrite(plan, config);
+    }
+    let place = Place {
+        schema,
+        config,
+        analyzer: None,
+    };
+    let mut all = Vec::new();
+    for part in parts {
+        let shared = is_large(part).then(|| SharedExpression::call(part, 0, &place));
+        let shared = shared.transpose()?.flatten();
+        all.push(shared.unwrap_or_else(|| part.clone()));
+    }
+    let pushed = rule.rewrite(filtered(input.clone(), all), config)?;
+    Ok(Transformed::yes(pushed.data))
+}
+
+/// Counts the projections in a row that compute the columns of a condition. Returns `None` if the
+/// condition may be the guard of another of their columns, and so must get below them.
+fn computations(condition: &Expr, mut plan: &LogicalPlan) -> Option<usize> {
+    let mut read = positions([condition], plan.schema());
+    let mut count = 0;
+    loop {
+        plan = match plan {
+            LogicalPlan::Filter(filter) => &filter.input,
+            LogicalPlan::SubqueryAlias(alias) => &alias.input,
+            LogicalPlan::Projection(projection) => {
+                let schema = projection.input.schema();
+                let own = || read.iter().map(|at| &projection.expr[*at]);
+                let below = positions(own(), schema);
+                let is_guarded = |(at, other): (usize, &Expr)| {
+                    !read.contains(&at)
+                        && can_fail(other, schema)
+                        && (needs_guard(other, schema)
+                            || !positions([other], schema).is_disjoint(&below))
+                };
+                if projection.expr.iter().enumerate().any(is_guarded) {
+                    return None;
+                }
+                count += usize::from(own().any(is_computed));
+                read = below;
+                &projection.input
+            }
+            _ => return Some(count),
+        };
+    }
+}
+
+fn positions<'a>(exprs: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> BTreeSet<usize> {
+    let columns = exprs.into_iter().flat_map(Expr::column_refs);
+    BTreeSet::from_iter(columns.filter_map(|column| schema.maybe_index_of_column(column)))
+}
+
+/// The optimizer can take a cast out of a condition again, and a scan can then use it.
+fn is_computed(expr: &Expr) -> bool {
+    match expr {
+        Expr::Alias(alias) => is_computed(&alias.expr),
+        Expr::Cast(cast) => is_computed(&cast.expr),
+        other => !other.placement().should_push_to_leaves() && other.as_literal().is_none(),
+    }
+}
+
+fn filtered(input: LogicalPlan, parts: impl IntoIterator<Item = Expr>) -> LogicalPlan {
+    match conjunction(parts) {
+        Some(all) => LogicalPlan::Filter(Filter::new(all, Arc::new(input))),
+        None => input,
+    }
+}
