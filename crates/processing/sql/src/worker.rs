@@ -7,6 +7,7 @@ pub(crate) mod few_rows;
 pub(crate) mod files;
 pub(crate) mod index;
 pub(crate) mod memory_pool;
+mod plan_text;
 pub(crate) mod planner;
 pub(crate) mod proxy;
 pub(crate) mod serve;

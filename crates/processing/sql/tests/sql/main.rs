@@ -26,6 +26,7 @@ mod materialized;
 #[cfg(target_os = "linux")]
 mod memory;
 mod outputs;
+mod plan_sizes;
 mod postgres;
 mod queries;
 mod records;

@@ -1,7 +1,7 @@
 //! Tests that this version continues the streams and views that an earlier one has stored.
 
 mod answers;
-mod catalog;
+pub mod catalog;
 mod corpus;
 mod earlier;
 mod golden;
