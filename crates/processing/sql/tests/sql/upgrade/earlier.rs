@@ -2,6 +2,7 @@
 
 use super::catalog::Catalog;
 use millstream_sql::{Meaning, Request};
+use millstream_task::{Fate, Kind, StoredState, Topics};
 use serde_json::json;
 
 const ROWS: &str = "(SELECT n, ARRAY[1, 2, 3] AS a, timestamp '2026-01-01' AS came, timestamp '2026-01-02 03:00' AS went
@@ -109,5 +110,55 @@ async fn a_stream_or_view_stops_unless_its_records_keep_their_form() {
             (error, refusal) => error == refusal,
         };
         assert!(is_expected, "{statement} with {meaning:?}: {error:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_is_computed_again_only_if_no_reader_gets_a_row_twice() {
+    const COUNTS: &str =
+        "AS SELECT date_trunc('hour', _timestamp) AS since, count(*) AS n FROM t GROUP BY 1";
+    let with_lateness = format!("WITH (lateness = '1 hour') {COUNTS}");
+    // The statement, the topic that has a record, and a part of the obstacle.
+    for (statement, filled, expected) in [
+        (COUNTS, "v", None),
+        ("AS SELECT n FROM t", "t", None),
+        ("AS SELECT n FROM t", "v", Some(r#"readers of "v""#)),
+        (&with_lateness, "v", None),
+        (&with_lateness, "v-late", Some(r#"readers of "v-late""#)),
+    ] {
+        let mut catalog = Catalog::new(Meaning::OF_0_2);
+        catalog.declare("CREATE TABLE t (n bigint)").await.unwrap();
+        let sql = format!("CREATE MATERIALIZED VIEW v {statement}");
+        let stored = catalog.deploy(&sql).await.unwrap();
+        let harness = &catalog.harness;
+        harness.topic("v-late", 1, None).await;
+        harness
+            .append(filled, 0, &[(0, Some("k"), Some(b"{}"))])
+            .await;
+        let plan = catalog.start(&stored).await.unwrap().unwrap();
+        let mut state = StoredState {
+            fingerprint: "another".to_owned(),
+            definition: plan.definition.clone(),
+            inputs: vec![harness.topics.topic("t").unwrap().id],
+            ..StoredState::default()
+        };
+        let kind = &catalog.kind;
+        assert!(matches!(
+            kind.fate(&stored, &plan, &state),
+            Fate::Recomputed
+        ));
+        let found = kind.obstacle(&stored, &state).await.unwrap();
+        let is_expected = match (&found, expected) {
+            (Some(found), Some(expected)) => found.contains(expected),
+            (found, expected) => found.as_deref() == expected,
+        };
+        assert!(is_expected, "{statement} with rows in {filled}: {found:?}");
+
+        state.inputs.clear();
+        let found = kind.obstacle(&stored, &state).await.unwrap();
+        assert_eq!(found.unwrap(), r#"its input "t" was deleted"#);
+        // A state with a layout is of a later release, which an upgrade never deletes.
+        state.layout_id = Some(1);
+        assert!(matches!(kind.fate(&stored, &plan, &state), Fate::Stops));
     }
 }
