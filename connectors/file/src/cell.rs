@@ -40,6 +40,16 @@ pub(crate) fn push(out: &mut Vec<u8>, text: &str, kind: &T, is_declared: bool) -
     Some(())
 }
 
+/// Appends a value for an [untyped](crate::Target::is_untyped) source.
+pub(crate) fn push_untyped(out: &mut Vec<u8>, text: &str) {
+    let is_plain = text.len() <= 17 && !text.contains(['e', 'E']) && text != "-0";
+    if is_plain && is_json_number(text) || text == "true" || text == "false" {
+        out.extend_from_slice(text.as_bytes());
+    } else {
+        push_string(out, text);
+    }
+}
+
 pub(crate) fn push_string(out: &mut Vec<u8>, text: &str) {
     serde_json::to_writer(&mut *out, text).expect("writing text to memory as JSON can't fail");
 }

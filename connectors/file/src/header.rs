@@ -40,7 +40,7 @@ impl Header {
         mut fields: Vec<Field>,
     ) -> Result<Self, String> {
         let mut constants = Vec::new();
-        for (name, value) in path_columns(settings, path) {
+        for (name, value) in path_columns(settings, target, path) {
             if fields.iter().all(|field| *field.name() != name) {
                 fields.push(ColumnType::Text.field(&name));
                 constants.push(value);
@@ -53,7 +53,7 @@ impl Header {
         let names = Vec::from_iter(fields.iter().map(|field| field.name().clone()));
         // Another object of a bucket can have the column.
         let mut named = (settings.types.keys().map(|name| ("types", name)))
-            .filter(|_| !path.contains("://"))
+            .filter(|_| !target.is_untyped && !path.contains("://"))
             .chain(settings.record_columns());
         if let Some((setting, name)) = named.find(|(_, name)| !names.contains(name)) {
             let names = names.join(", ");
@@ -120,7 +120,7 @@ impl Header {
     pub(crate) fn untyped(&self) -> Vec<usize> {
         let table = self.target.table.lock();
         let own = 0..self.names.len() - self.constants.len();
-        own.filter(|at| table.columns[self.places[*at]].kind.is_none())
+        own.filter(|at| !self.target.is_untyped && table.columns[self.places[*at]].kind.is_none())
             .collect()
     }
 
@@ -215,6 +215,7 @@ impl Header {
         let name = &self.names[at];
         match (text, &column.kind) {
             (None, _) => out.extend_from_slice(b"null"),
+            (Some(text), None) if self.target.is_untyped => cell::push_untyped(out, text),
             (Some(text), Some(ColumnType::Json)) if is_embedded(&column.field) => {
                 if cell::is_json(text) {
                     out.extend_from_slice(text.as_bytes())
@@ -274,6 +275,7 @@ impl Header {
                 }
                 table.set(kind.field(name)).is_declared = true;
             }
+            None if self.target.is_untyped => _ = table.set(field.clone()),
             None => match merged(&column.field, field, column.has_long) {
                 Some(merged) => _ = table.set(merged),
                 None if is_embedded(field) || is_embedded(&column.field) => {
@@ -291,7 +293,8 @@ impl Header {
                 && merged(&column.field, field, true).is_none(),
         );
         let is_same = column.kind == Some(ColumnType::of(field)) && !is_embedded(field);
-        self.is_ready.push(is_same || is_embedded(&column.field));
+        self.is_ready
+            .push(is_same || is_embedded(&column.field) || self.target.is_untyped);
         let mut prefix = vec![if self.places.is_empty() { b'{' } else { b',' }];
         cell::push_string(&mut prefix, name);
         prefix.push(b':');
@@ -318,8 +321,12 @@ impl Header {
 }
 
 /// Returns the columns that the path of a file adds to its rows.
-pub(crate) fn path_columns(settings: &RowSettings, path: &str) -> Vec<(String, Option<String>)> {
-    let mut columns = folder_columns(path);
+pub(crate) fn path_columns(
+    settings: &RowSettings,
+    target: &Target,
+    path: &str,
+) -> Vec<(String, Option<String>)> {
+    let mut columns = folder_columns(if target.is_untyped { "" } else { path });
     let name = settings.path_column.clone();
     columns.extend(name.map(|name| (name, Some(path.to_owned()))));
     columns

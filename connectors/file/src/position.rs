@@ -20,6 +20,7 @@ pub(crate) struct Position {
     /// Line number at that offset, starting at 1.
     pub line: u64,
     /// Set if the rest of the line belongs to a skipped row.
+    #[serde(default)]
     pub discarding: bool,
     #[serde(default, skip_serializing_if = "Layout::is_lines")]
     pub layout: Layout,

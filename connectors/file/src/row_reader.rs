@@ -82,7 +82,7 @@ impl RowReader {
             splitter: splitter(&rows, &[]),
             rows,
             policy: target.policy,
-            is_sampled: format != Format::Csv,
+            is_sampled: format != Format::Csv || target.is_untyped,
             header_end: 0,
             has_table: false,
             has_replacement: false,

@@ -62,7 +62,7 @@ impl Rows {
         Self {
             settings: settings.clone(),
             format,
-            path_columns: path_columns(settings, &name),
+            path_columns: path_columns(settings, target, &name),
             name,
             stops_at_failure: target.policy == ErrorPolicy::Fail,
             dialect: Dialect {
@@ -94,7 +94,7 @@ impl Rows {
                 named => named,
             };
             let fitting = counts.filter(|count| *count == columns).count();
-            (columns > 1).then_some((fitting, columns))
+            (columns > 1 && !self.target.is_untyped).then_some((fitting, columns))
         };
         let found = || DELIMITERS.iter().copied().max_by_key(|it| score(*it));
         let given = self.settings.delimiter.as_deref().unwrap_or_default();
@@ -310,7 +310,7 @@ impl Rows {
         let extended = self.with_path_columns(text);
         let text = extended.as_deref().unwrap_or(text);
         check.as_mut().map_or(Ok(()), |check| check(text))?;
-        self.settings.push_json(text, records)
+        self.settings.push_json(text, &self.target, records)
     }
 
     /// Returns a JSON object with those columns of the path that it lacks.
@@ -361,14 +361,19 @@ impl RowSettings {
     ///
     /// # Errors
     /// The reason why the row is invalid.
-    pub fn push_json(&self, text: &[u8], records: &mut Columns) -> Result<(), String> {
+    pub fn push_json(
+        &self,
+        text: &[u8],
+        target: &Target,
+        records: &mut Columns,
+    ) -> Result<(), String> {
         if self.key.is_none() && self.timestamp.is_none() {
             records.push(-1, None, Some(text), []);
             return Ok(());
         }
         let value: Value = serde_json::from_slice(text).map_err(|error| not_json(&error))?;
         let missing = self.record_columns().find(|it| value.get(it.1).is_none());
-        if let Some((setting, name)) = missing {
+        if let Some((setting, name)) = missing.filter(|_| !target.is_untyped) {
             return Err(format!("it has no field {name:?}, which `{setting}` names"));
         }
         let key = self
@@ -408,6 +413,28 @@ pub(crate) fn invalid(message: String) -> OperatorError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_source_of_0_1_0_keeps_its_records() {
+        let settings: RowSettings = serde_json::from_str("{}").unwrap();
+        let target = Arc::new(Target {
+            is_untyped: true,
+            is_literal: true,
+            ..Target::default()
+        });
+        let mut reader =
+            crate::RowReader::new(&settings, Format::Csv, "/a=1/f".to_owned(), &target);
+        reader.buffer.extend(b"zip,\n35004,TRUE\n01001,true\n");
+        let records = reader.next_rows(true).unwrap().unwrap().records;
+        let expected = [r#"{"zip":35004,"":"TRUE"}"#, r#"{"zip":"01001","":true}"#];
+        assert!(
+            records
+                .values
+                .iter()
+                .flatten()
+                .eq(expected.map(str::as_bytes))
+        );
+    }
 
     #[test]
     fn short_rows_under_a_long_header_give_batches_of_limited_size() {

@@ -46,14 +46,14 @@ impl Sheet {
             width = drop_empty_columns(&mut written, head.body, head.dialect);
         }
         let mut names = written.clone();
-        number(&mut names);
+        if !target.is_untyped || HashSet::<&String>::from_iter(&names).len() < names.len() {
+            number(&mut names);
+        }
         let known = target.column_names();
         let named = settings.record_columns().map(|it| it.1);
-        respell(
-            &mut names,
-            known.iter().chain(named).chain(settings.types.keys()),
-        );
-        if settings.header {
+        let spellings = known.iter().chain(named).chain(settings.types.keys());
+        respell(&mut names, spellings.filter(|_| !target.is_untyped));
+        if settings.header && !target.is_untyped {
             let places = HashSet::<&String>::from_iter(&known);
             let new = Vec::from_iter(names.iter().filter(|it| !places.contains(it)));
             let is_foreign = new.len() == names.len() && known.len() >= names.len();

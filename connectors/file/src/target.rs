@@ -24,7 +24,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Member of a position with the columns that are not registered.
+/// Member of a position with the columns that are not registered. Release 0.1.0 did not write it.
 const STORED: &str = "columns";
 /// Member of a position with the names of the columns that have a [long](cell::is_long) number.
 const LONG: &str = "long";
@@ -48,6 +48,9 @@ pub struct Target {
     /// Set for a source that has begun as in 0.4: its first row is the header, and spaces and other
     /// spellings are text. Other rules would give its files other columns.
     pub(crate) is_literal: bool,
+    /// Set for a source that 0.1.0 has started. Until a reset, its records keep their form: each
+    /// value has a type of its own, and no schema is registered.
+    pub is_untyped: bool,
     /// Set in a preview if the topic exists.
     pub(crate) has_topic: bool,
     pub(crate) connector: String,
@@ -115,6 +118,11 @@ impl Target {
             ),
             ..Self::default()
         };
+        if stored.is_some_and(Value::is_null) {
+            target.is_untyped = true;
+            target.is_literal = true;
+            return new(context, Arc::new(target));
+        }
         let table = target.table.get_mut();
         for (name, kind) in stored.and_then(Value::as_object).into_iter().flatten() {
             if let Some(kind) = kind.as_str().and_then(ColumnType::parse) {

@@ -26,6 +26,7 @@ pub(crate) struct Session {
     is_subscribed: bool,
     /// Filters that were added or removed so recently that a crash of the broker can undo it. The
     /// session would still be present, so each connection repeats these changes.
+    #[serde(default)]
     unsaved: BTreeSet<String>,
     short_connections: u32,
     /// Last value of the broker's count of dropped messages.

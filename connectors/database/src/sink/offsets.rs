@@ -1,6 +1,6 @@
 //! The table of offsets in the target: one row for each connector, topic id and partition.
 
-use super::{Lines, Session, Settings, TableName, definition};
+use super::{Column, Lines, Session, Settings, TableName, definition};
 use millstream_connect::{History, OperatorError, SetupContext, SinkContext};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicId};
@@ -9,6 +9,8 @@ const DEFINITIONS: &str = "connector varchar(255) NOT NULL, topic_id varchar(36)
     topic_partition integer NOT NULL, topic varchar(255) NOT NULL, next_offset bigint NOT NULL, \
     origin varchar(255) NOT NULL DEFAULT '', table_name text, \
     PRIMARY KEY (connector, topic_id, topic_partition)";
+/// The parts of [`DEFINITIONS`] that a table from before 0.1.0 lacks.
+const ADDED_COLUMNS: [&str; 2] = ["origin varchar(255) NOT NULL DEFAULT ''", "table_name text"];
 
 /// The row of one task.
 pub(super) struct OffsetRow {
@@ -16,6 +18,8 @@ pub(super) struct OffsetRow {
     /// Values of the columns before `next_offset`.
     values: String,
     condition: String,
+    /// Condition for the rows of all partitions that a sink before 0.1.0 has written.
+    earlier: String,
     /// Name of the task's table without its schema, as a literal.
     target: String,
     action: String,
@@ -39,6 +43,9 @@ impl OffsetRow {
             ),
             condition: format!(
                 "connector = {connector} AND topic_id = {id} AND topic_partition = {partition}"
+            ),
+            earlier: format!(
+                "connector = {connector} AND topic_id = {id} AND origin = '' AND next_offset > 0 AND table_name IS NULL"
             ),
             target: S::literal(&settings.table_name(&context.topic).name),
             action: format!("update the offset in table {table}"),
@@ -94,6 +101,33 @@ impl OffsetRow {
     pub async fn create_table<S: Session>(&self, session: &mut S) -> Result<(), OperatorError> {
         if session.describe(&self.table).await?.is_none() {
             definition::create(session, &self.table, DEFINITIONS, true).await?;
+        }
+        Ok(())
+    }
+
+    /// Completes a table from before 0.1.0. Without the name of its target in its rows, the sink
+    /// would take its own rows there for those of another writer.
+    pub async fn complete_table<S: Session>(&self, session: &mut S) -> Result<(), OperatorError> {
+        let Some(found) = session.describe(&self.table).await? else {
+            return Ok(());
+        };
+        let table = self.table.quoted::<S>();
+        for column in ADDED_COLUMNS {
+            let is_it = |it: &Column| column.split(' ').next() == Some(&it.name);
+            if !found.columns.iter().any(is_it) {
+                let sql = format!("ALTER TABLE {table} ADD COLUMN {column}");
+                // The next attempt finds a column that another connector has just added.
+                let added = session.run(&format!("run {sql}"), &sql).await;
+                added.map_err(|error| OperatorError::new(ErrorKind::Unavailable, error.message))?;
+            }
+        }
+        let Self {
+            earlier, target, ..
+        } = self;
+        let sql = format!("SELECT 1 FROM {table} WHERE {earlier}");
+        if !session.run(&self.action, &sql).await?.is_empty() {
+            let sql = format!("UPDATE {table} SET table_name = {target} WHERE {earlier}");
+            session.run(&self.action, &sql).await?;
         }
         Ok(())
     }

@@ -126,6 +126,7 @@ impl<S: Session> Operator for Writer<S> {
         let pool = self.target.pool.clone();
         let mut lease = pool.lease().await?;
         let load = async {
+            self.offset_row.complete_table(&mut *lease).await?;
             self.target.check_owner(&mut *lease).await?;
             if self.target.is_dropped(&mut *lease).await? {
                 self.target.stop_at_lost_rows().await?;

@@ -201,11 +201,20 @@ impl Capture {
         gaps.extend(self.truncation(context).await);
         let is_new = self.position.shape == 0;
         let table_id = table.id;
+        let is_of_0_1 = !is_new && self.position.key_shape == 0;
         let is_stale = self.adopt::<D>(context, scope, table).await?;
         let position = &mut self.position;
         position.excluded = excluded;
         position.excluded_ids = excluded_ids;
         let mut doubts = position.outline.update(&parts);
+        // That release stored neither field. The same shape implies the same table.
+        if is_of_0_1 && !is_stale {
+            position.table_id = table_id;
+            let has_all = position.stage == Stage::Done && position.doubts.is_empty();
+            if has_all && context.policy == ErrorPolicy::Fail {
+                position.coverage = Coverage::Complete;
+            }
+        }
         let is_replaced = std::mem::replace(&mut position.table_id, table_id) != table_id;
         let loses_changes = |it: &String| matches!(Doubt::of(it), Doubt::Partition | Doubt::Rows);
         if !is_new && (is_replaced || doubts.iter().any(loses_changes)) {
@@ -358,8 +367,9 @@ impl Capture {
         };
         let key = Vec::from_iter(table.key_columns().map(|it| (&it.name, &it.native)));
         let key_shape = hash(&format!("{} {key:?}", self.format.name()));
+        let is_known = self.position.key_shape != 0 || is_stale;
         self.position.is_rekeyed |=
-            self.position.shape != 0 && self.position.key_shape != key_shape;
+            self.position.shape != 0 && is_known && self.position.key_shape != key_shape;
         self.position.key_shape = key_shape;
         self.position.shape = shape;
         self.position.is_limited = table.is_limited;

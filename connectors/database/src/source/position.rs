@@ -21,7 +21,8 @@ pub(super) struct Position<P> {
     pub log: P,
     /// Number of written changes of the next transaction.
     pub changes: u64,
-    /// Timestamp of the last records, in milliseconds.
+    /// Timestamp of the last records, in milliseconds. It is 0 in a position of 0.1.0.
+    #[serde(default)]
     pub time: i64,
     pub tables: BTreeMap<String, TablePosition>,
     /// The errors of queries by the id of their topic. The task runtime reads this field.
@@ -63,7 +64,7 @@ pub(super) struct TablePosition {
     pub is_first: bool,
     /// Set if the columns have changed since a snapshot last read all rows.
     pub is_reshaped: bool,
-    /// Hash of all that determines the keys of records.
+    /// Hash of all that determines the keys of records. It is 0 in a position of 0.1.0.
     pub key_shape: u64,
     /// Like `is_reshaped`, for `key_shape`.
     pub is_rekeyed: bool,

@@ -527,7 +527,7 @@ impl<D: Database> Session<D> {
     /// Takes the timestamp of the next records. Joins order the topics by it, so it is the same for
     /// a whole transaction, and does not decrease on a node whose clock is behind.
     fn advance_time(&mut self) {
-        if self.changes == 0 {
+        if self.changes == 0 || self.time == 0 {
             let now = self.context.runtime.clock.now().0;
             if !(now..now + AHEAD_MS_MAX).contains(&self.time) {
                 self.time = now;

@@ -78,12 +78,15 @@ pub(super) struct Position {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gtids: Option<GtidSet>,
     /// The prepared XA transactions, each with the selected tables that it changes.
+    #[serde(default)]
     pub prepared: BTreeMap<String, BTreeSet<String>>,
     /// The dropped columns as `DATABASE.TABLE.COLUMN`. Records still have their values, which are
     /// wrong for a new column of the same name.
+    #[serde(default)]
     pub dropped_columns: BTreeSet<String>,
     /// Number of failovers since the last transaction. Each server splits a transaction into other
     /// events, so the numbers of changes from an earlier server must not match.
+    #[serde(default)]
     pub failovers: u8,
 }
 

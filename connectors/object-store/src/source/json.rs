@@ -46,17 +46,19 @@ pub(super) fn with_raw_times(kind: &TypePtr) -> Result<TypePtr, ParquetError> {
     ))
 }
 
-/// Returns the name as JSON and the writer of each column. `fields` have the logical types.
+/// Returns the name as JSON and the writer of each column. `fields` have the logical types, and
+/// `is_untyped` asks for the forms of release 0.1.0.
 pub(super) fn members<'a, 'f>(
     fields: impl IntoIterator<Item = &'f Field>,
     columns: &'a [ArrayRef],
+    is_untyped: bool,
 ) -> Result<Vec<(String, Writer<'a>)>, String> {
     let mut members = Vec::new();
     for (field, column) in fields.into_iter().zip(columns) {
         let name = serde_json::Value::from(field.name().as_str()).to_string();
         let place = format!("column {name}: ");
         let explain = move |why: String| format!("{place}{why}");
-        let write = value(column.as_ref(), field).map_err(&explain)?;
+        let write = value(column.as_ref(), field, is_untyped).map_err(&explain)?;
         let write: Writer<'a> = Box::new(move |row, out| write(row, out).map_err(&explain));
         members.push((name, write));
     }
@@ -75,16 +77,16 @@ pub(super) fn object(
     })
 }
 
-fn value<'a>(array: &'a dyn Array, field: &Field) -> Result<Writer<'a>, String> {
+fn value<'a>(array: &'a dyn Array, field: &Field, is_untyped: bool) -> Result<Writer<'a>, String> {
     let write: Writer<'a> = match field.data_type() {
         DataType::Struct(fields) => {
             let fields = fields.iter().map(|field| &**field);
-            let members = members(fields, array.as_struct().columns())?;
+            let members = members(fields, array.as_struct().columns(), is_untyped)?;
             Box::new(move |row, out| object(&members, row, out))
         }
         DataType::List(item) => {
             let lists = array.as_list::<i32>();
-            let item = value(lists.values().as_ref(), item)?;
+            let item = value(lists.values().as_ref(), item, is_untyped)?;
             Box::new(move |row, out| {
                 sequence(*b"[]", items(lists.value_offsets(), row), out, &item)
             })
@@ -94,8 +96,8 @@ fn value<'a>(array: &'a dyn Array, field: &Field) -> Result<Writer<'a>, String> 
                 return Err("it is a map without keys".to_owned());
             };
             let maps = array.as_map();
-            let key = value(maps.keys().as_ref(), &pair[0])?;
-            let item = value(maps.values().as_ref(), &pair[1])?;
+            let key = value(maps.keys().as_ref(), &pair[0], is_untyped)?;
+            let item = value(maps.values().as_ref(), &pair[1], is_untyped)?;
             Box::new(move |row, out| {
                 sequence(*b"{}", items(maps.value_offsets(), row), out, |at, out| {
                     let start = out.len();
@@ -110,8 +112,8 @@ fn value<'a>(array: &'a dyn Array, field: &Field) -> Result<Writer<'a>, String> 
             })
         }
         _ => {
-            let write = scalar(array, field)?;
-            let is_time = field.data_type().is_temporal();
+            let write = scalar(array, field, is_untyped)?;
+            let is_time = field.data_type().is_temporal() && !is_untyped;
             Box::new(move |row, out| {
                 let start = out.len();
                 write(row, out).inspect_err(|_| {
@@ -139,7 +141,7 @@ fn value<'a>(array: &'a dyn Array, field: &Field) -> Result<Writer<'a>, String> 
     }))
 }
 
-fn scalar<'a>(array: &'a dyn Array, field: &Field) -> Result<Writer<'a>, String> {
+fn scalar<'a>(array: &'a dyn Array, field: &Field, is_untyped: bool) -> Result<Writer<'a>, String> {
     let write: Writer<'a> = match (array.data_type(), field.data_type()) {
         (DataType::Utf8, _) => {
             let is_json = field.metadata().contains_key(JSON_TEXT);
@@ -159,12 +161,12 @@ fn scalar<'a>(array: &'a dyn Array, field: &Field) -> Result<Writer<'a>, String>
             let is_text = field.data_type().is_string();
             Box::new(move |row, out| packed(array.as_fixed_size_binary().value(row), is_text, out))
         }
-        (_, DataType::Binary) => Box::new(move |row, out| {
+        (_, DataType::Binary) if !is_untyped => Box::new(move |row, out| {
             let bytes = array.as_binary_opt::<i32>().map(|all| all.value(row));
             let bytes = bytes.unwrap_or_else(|| array.as_fixed_size_binary().value(row));
             string(&BASE64_STANDARD.encode(bytes), out)
         }),
-        (DataType::Decimal256(39.., _), _) => formatted(array, b"\"")?,
+        (DataType::Decimal256(39.., _), _) if !is_untyped => formatted(array, b"\"")?,
         (DataType::Timestamp(unit, zone), _) => {
             let data = array.to_data();
             let ticks =

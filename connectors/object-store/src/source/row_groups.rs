@@ -174,7 +174,7 @@ impl RowGroups {
             return Ok(false);
         };
         let target = &self.input.target;
-        let writers = json::members(fields, batch.columns())?;
+        let writers = json::members(fields, batch.columns(), target.is_untyped)?;
         let settings = &self.input.settings.rows;
         let header = match &mut self.header {
             Some(header) => header,
@@ -211,7 +211,7 @@ impl RowGroups {
                 text.truncate(RAW_BYTES_MAX);
             }
             if let Err(message) =
-                outcome.and_then(|()| settings.push_json(&text, &mut parsed.records))
+                outcome.and_then(|()| settings.push_json(&text, target, &mut parsed.records))
             {
                 parsed.failures.push(SourceFailure {
                     place: format!("row {} of {}", self.row + 1, self.input.url),

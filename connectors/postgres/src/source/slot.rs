@@ -185,6 +185,7 @@ impl Slot {
                 "the server's WAL does not reach the connector's position {lsn}, as after a restore or a failover that lost transactions"
             )));
         }
+        self.rename_earlier(sql, stored).await?;
         let confirmed = self.confirmed(sql).await?;
         if confirmed > lsn {
             return Err(self.gap(&format!(
@@ -350,6 +351,26 @@ impl Slot {
                 ..SourceProgress::default()
             });
         }
+    }
+
+    /// Before 0.1.0, a slot had the name of its publication. One statement copies and drops it, so
+    /// that a kill of the node leaves no slot that retains WAL for ever.
+    async fn rename_earlier(&self, sql: &Sql, stored: Position) -> Result<(), OperatorError> {
+        const RENAME: &str = "
+            SELECT pg_copy_logical_replication_slot(slot_name, $1::text::name)::text,
+                pg_drop_replication_slot(slot_name)::text
+            FROM pg_replication_slots
+            WHERE slot_name = $2::text AND database = current_database() AND NOT active
+                AND confirmed_flush_lsn <= $3::text::pg_lsn
+                AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1::text)";
+        let Self {
+            name, publication, ..
+        } = self;
+        let action = format!("rename replication slot {publication} to {name}");
+        let lsn = stored.lsn.to_string();
+        sql.query(&action, RENAME, &[name, publication, &lsn])
+            .await
+            .map(drop)
     }
 
     async fn drop_slot(&self, sql: &Sql) -> Result<(), OperatorError> {

@@ -1,14 +1,11 @@
 //! Says what this binary would do with the objects in a data folder or in a backup. It reads their
 //! specs and states with the code of a node, but writes nothing and runs no task.
 
+mod functions;
 #[cfg(feature = "sql")]
 mod ports;
 #[cfg(feature = "sql")]
 mod queries;
-#[cfg_attr(
-    not(feature = "sql"),
-    expect(dead_code, reason = "only SQL reads logs")
-)]
 mod stored;
 
 use millstream_metadata::DeploymentKey;
@@ -97,6 +94,7 @@ async fn check(stored: Stored) -> Result<Report, Error> {
     let kinds = crate::kinds::registry();
     #[cfg(feature = "sql")]
     let queries = queries::Queries::new(&stored)?;
+    let functions = functions::Functions::new(&stored).await;
     let mut objects = Vec::new();
     for (key, object) in stored.image.deployments().iter() {
         let converted = convert_stored(&key.kind, &object.value);
@@ -109,7 +107,8 @@ async fn check(stored: Stored) -> Result<Report, Error> {
             (Verdict::Stops, _) => found,
             _ => queries.check(key, value).await.unwrap_or(found),
         };
-        let (mut verdict, reason) = found;
+        let of_code = functions.check(key, value).await;
+        let (mut verdict, reason) = of_code.filter(|it| it.0 > found.0).unwrap_or(found);
         if converted.is_some() {
             verdict = verdict.max(Verdict::SpecRewritten);
         }

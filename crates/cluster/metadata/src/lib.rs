@@ -74,6 +74,6 @@ pub use record::{
     BrokerConfigRecord, BrokerRecord, CLUSTER_LISTENER, ClientMetricsRecord, ClientQuotaRecord,
     DeploymentRecord, EligibleLeaders, GroupConfigRecord, Listener, PartitionChange,
     PartitionRecord, Record, SchemaRecord, SchemaReference, SchemaType, ScramCredentialRecord,
-    TopicConfigRecord, TopicRecord, decode, encode,
+    TopicConfigRecord, TopicRecord, decode, decode_format, encode,
 };
 pub use replication::{AUTOMATIC, automatic_factor};

@@ -16,6 +16,7 @@ use millstream_types::{
     Beginning, BrokerEpoch, BrokerId, ClusterId, ControllerEpoch, DirectoryId, LeaderEpoch, Offset,
     PartitionIndex, ProducerId, TopicId,
 };
+use millstream_upgrade::metadata::{FORMAT_OF_0_4, convert};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -536,6 +537,20 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<Record>, Error> {
             None => Error::CorruptRecord { reason },
         }
     })
+}
+
+/// Like [`decode`], for the records in a file of this format.
+///
+/// # Errors
+/// As [`decode`].
+pub fn decode_format(format: u32, bytes: &[u8]) -> Result<Vec<Record>, Error> {
+    if format < FORMAT_OF_0_4
+        && let Ok(mut records) = serde_json::from_slice(bytes)
+    {
+        convert(format, &mut records);
+        return decode(records.to_string().as_bytes());
+    }
+    decode(bytes)
 }
 
 /// Tag of the first record in `bytes` that is well-formed JSON but cannot be decoded.

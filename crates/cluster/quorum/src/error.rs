@@ -41,13 +41,6 @@ pub enum Error {
         found: u32,
         supported: u32,
     },
-    /// An older version of Millstream wrote the file.
-    #[error("the data folder {folder} has format {found}, but the oldest that this binary reads is format {supported}, that of Millstream 0.4 (0.3 wrote format 3, and earlier releases format 2). The folder is unchanged. Run the older release on it, and this one with an empty data folder; copy the topics and offsets with `millstream link create`, and the rest with `millstream export` and `millstream apply`; see docs/operating/upgrade.md", folder = data_folder(path).display())]
-    OlderFormat {
-        path: PathBuf,
-        found: u32,
-        supported: u32,
-    },
     /// The data folder belongs to another node or cluster.
     #[error("{path} belongs to {what} {stored}, not {given}; name the right data folder, or an empty one", path = path.display())]
     WrongFolder {
@@ -138,7 +131,6 @@ impl Error {
             | Self::OldCopy { .. }
             | Self::Forked { .. } => ErrorKind::Corrupt,
             Self::NewerFormat { .. }
-            | Self::OlderFormat { .. }
             | Self::WrongFolder { .. }
             | Self::NoClusterId { .. }
             | Self::NotJoined { .. } => ErrorKind::Invalid,

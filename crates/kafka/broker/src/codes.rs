@@ -374,7 +374,6 @@ impl From<millstream_quorum::Error> for Failure {
             | E::Forked { .. }
             | E::Removed { .. }
             | E::NewerFormat { .. }
-            | E::OlderFormat { .. }
             | E::WrongFolder { .. }
             | E::FolderInUse { .. }
             | E::NotJoined { .. }

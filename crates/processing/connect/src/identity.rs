@@ -12,6 +12,7 @@ use crate::changes::Reader;
 use crate::{OperatorError, Report, SinkContext, SinkTarget, Spec};
 use millstream_task::{DeploymentSpec, TopicView, Topics, matches_pattern};
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use split_keys::SplitKeys;
@@ -63,6 +64,12 @@ struct Origin {
     /// Set if records replace rows by their key.
     is_table: bool,
     has_envelopes: bool,
+}
+
+/// Returns the name of the fact with the form of a topic's keys. The target keeps its rows in a
+/// reset, so their ids must not change.
+pub(crate) fn key_form_fact(topic_id: impl std::fmt::Display) -> String {
+    format!("{}form of the keys of {topic_id}", Report::LASTING)
 }
 
 impl TargetIdentity {
@@ -144,7 +151,9 @@ impl TargetIdentity {
         let own: Option<String> = report.load_fact(Report::OWN_TARGET).await?;
         let is_keyed = self.is_keyed().await?;
         let has_rows = own.as_ref() != Some(place) && is_keyed && has_rows.await?;
-        if has_rows {
+        // Before 0.3, a sink did not note its target. The form of its keys shows that it has written.
+        let form = key_form_fact(self.topic_id);
+        if has_rows && (own.is_some() || report.load_fact::<IgnoredAny>(&form).await?.is_none()) {
             self.check_rows(report, place).await?;
         }
         report.propose(Report::OWN_TARGET, None).await?;

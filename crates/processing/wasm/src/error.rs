@@ -1,6 +1,6 @@
 //! Errors of guests and of the engine.
 
-use crate::packed::InvalidOutput;
+use crate::packed::{InvalidOutput, Malformed};
 use millstream_types::ErrorKind;
 use std::time::Duration;
 
@@ -200,7 +200,11 @@ impl Error {
             | Self::Export { .. }
             | Self::MemoryLimitTooHigh { .. }
             | Self::Settings { .. }
-            | Self::Script { .. } => ErrorKind::Invalid,
+            | Self::Script { .. }
+            | Self::InvalidOutput {
+                reason: InvalidOutput::Malformed(Malformed::OldStates),
+                ..
+            } => ErrorKind::Invalid,
             // No record is to blame, so the error policy must not skip any.
             Self::Trap { call, .. }
             | Self::Cpu { call, .. }

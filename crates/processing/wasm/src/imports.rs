@@ -80,6 +80,8 @@ pub fn check_exports(component: &Component, engine: &Engine) -> Result<(), Error
         .collect();
     let reason = if names.is_empty() {
         "it exports nothing".to_owned()
+    } else if names.contains(&format!("{TRANSFORM}@1.0.0")) {
+        "it has the interface 1.0.0, so it needs a new build; a deploy of that keeps the function's positions".to_owned()
     } else {
         format!("it exports {}", names.join(", "))
     };

@@ -554,12 +554,7 @@ fn hostile_changes_of_state_are_refused() {
     // The length of section 21 with only an index for each state.
     let mut short = packed.clone();
     short[32 + 21 * 8 + 4] /= 2;
-    let too_short = Malformed::Length {
-        section: 21,
-        found: 12,
-        expected: 24,
-    };
-    assert_eq!(assemble(short, 4), Err(too_short.into()));
+    assert_eq!(assemble(short, 4), Err(Malformed::OldStates.into()));
     for (at, bits) in (0..packed.len()).flat_map(|at| [(at, 1), (at, 4), (at, 0x80)]) {
         let mut mutated = packed.clone();
         mutated[at] ^= bits;

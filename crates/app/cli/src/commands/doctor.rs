@@ -228,10 +228,8 @@ fn check_open_files() -> Finding {
 }
 
 async fn check_folder(runtime: &Runtime, path: &Path) -> Vec<Finding> {
-    // The check of the disk writes a file, which the folder of another release must not get.
-    if let Err(error @ (QuorumError::OlderFormat { .. } | QuorumError::NewerFormat { .. })) =
-        check_format(&*runtime.disk, path).await
-    {
+    // The check of the disk writes a file, which the folder of a newer release must not get.
+    if let Err(error @ QuorumError::NewerFormat { .. }) = check_format(&*runtime.disk, path).await {
         let remedy = "choose another --data-dir, or the release that wrote this one";
         return vec![Finding::fail("data folder", error.to_string(), remedy)];
     }

@@ -25,13 +25,13 @@ pub(crate) struct ExpectedIdentity {
     pub form: bool,
 }
 
-/// Refuses a data folder of an older or newer format. It changes nothing.
+/// Refuses a data folder of a newer format. It changes nothing.
 ///
 /// # Errors
-/// [`Error::OlderFormat`] or [`Error::NewerFormat`]. The start of the quorum reports other errors.
+/// [`Error::NewerFormat`]. The start of the quorum reports other errors.
 pub async fn check_format(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
     match read_metadata(disk, data_dir).await {
-        Err(error @ (Error::OlderFormat { .. } | Error::NewerFormat { .. })) => Err(error),
+        Err(error @ Error::NewerFormat { .. }) => Err(error),
         _ => Ok(()),
     }
 }

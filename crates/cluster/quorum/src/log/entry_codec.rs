@@ -8,7 +8,7 @@
 //! ```
 //! Kinds are stored: never renumber.
 
-use crate::log::frame::Reader;
+use crate::log::frame::{FORMAT, Reader};
 use crate::raft_types::{Entry, LogId, Payload, Proposal, log_id};
 use bytes::{BufMut, BytesMut};
 use openraft::entry::RaftEntry;
@@ -77,9 +77,14 @@ pub(crate) fn encode_truncate(kept: Option<u64>) -> BytesMut {
 
 /// Decodes the body of a frame.
 pub(crate) fn decode(body: &[u8]) -> Result<Body, DecodeError> {
+    decode_format(FORMAT, body)
+}
+
+/// Decodes the body of a frame in a file of this format.
+pub(crate) fn decode_format(format: u32, body: &[u8]) -> Result<Body, DecodeError> {
     let mut reader = Reader(body);
     let decoded = match reader.u8() {
-        Some(ENTRIES) => decode_entries(&mut reader)?,
+        Some(ENTRIES) => decode_entries(format, &mut reader)?,
         Some(TRUNCATE) => {
             let kept = reader.u64().ok_or(DecodeError::Short)?;
             Body::Truncate {
@@ -110,18 +115,18 @@ pub(crate) enum DecodeError {
     Members(#[from] serde_json::Error),
 }
 
-fn decode_entries(reader: &mut Reader<'_>) -> Result<Body, DecodeError> {
+fn decode_entries(format: u32, reader: &mut Reader<'_>) -> Result<Body, DecodeError> {
     let term = reader.u64().ok_or(DecodeError::Short)?;
     let index = reader.u64().ok_or(DecodeError::Short)?;
     let committed = (index != NONE).then(|| log_id(term, index));
     let count = reader.u32().ok_or(DecodeError::Short)?;
     let entries = (0..count)
-        .map(|_| decode_entry(reader))
+        .map(|_| decode_entry(format, reader))
         .collect::<Result<_, _>>()?;
     Ok(Body::Entries { committed, entries })
 }
 
-fn decode_entry(reader: &mut Reader<'_>) -> Result<Entry, DecodeError> {
+fn decode_entry(format: u32, reader: &mut Reader<'_>) -> Result<Entry, DecodeError> {
     let head = (|| Some((reader.u8()?, reader.u64()?, reader.u64()?, reader.u32()?)))();
     let (kind, term, index, len) = head.ok_or(DecodeError::Short)?;
     let len = usize::try_from(len).map_err(|_| DecodeError::Short)?;
@@ -132,7 +137,7 @@ fn decode_entry(reader: &mut Reader<'_>) -> Result<Entry, DecodeError> {
             let term = payload.u64().ok_or(DecodeError::Short)?;
             Payload::Normal(Proposal {
                 term,
-                records: Arc::new(millstream_metadata::decode(payload.0)?),
+                records: Arc::new(millstream_metadata::decode_format(format, payload.0)?),
             })
         }
         MEMBERS => Payload::Membership(serde_json::from_slice(payload.0)?),

@@ -20,8 +20,8 @@ pub(crate) const HEADER_LEN: usize = 24;
 pub(crate) const FRAME_HEAD_LEN: usize = 8;
 /// Maximum length of a body. Limits the effect of a damaged length field.
 pub(crate) const BODY_LEN_MAX: usize = 256 << 20;
-/// Format version in the headers, and the oldest format of a data folder that this code reads. The
-/// format of the whole folder is in the hard state, and follows the feature level.
+/// Format version in the headers of new files. The format of the whole folder is in the hard state,
+/// and follows the feature level.
 pub(crate) const FORMAT: u32 = 4;
 
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
@@ -72,14 +72,15 @@ pub(crate) fn read_header(path: &Path, bytes: &[u8], magic: [u8; 8]) -> Result<u
     if crc != crc32c(&bytes[..HEADER_LEN - 4]) || format == 0 {
         return Err(corrupt("the checksum of its header is wrong"));
     }
-    if format < FORMAT {
-        return Err(Error::OlderFormat {
-            path: path.to_owned(),
-            found: format,
-            supported: FORMAT,
-        });
-    }
     Ok(number)
+}
+
+/// Returns the format of a file's records, also if another field of its header is damaged.
+pub(crate) fn format_of(file: &[u8]) -> u32 {
+    let format = Reader(file.get(8..).unwrap_or_default()).u32();
+    format
+        .filter(|it| (1..FORMAT).contains(it))
+        .unwrap_or(FORMAT)
 }
 
 /// Encodes a frame.

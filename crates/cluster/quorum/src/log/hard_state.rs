@@ -86,6 +86,15 @@ pub(crate) enum CopyState {
 }
 
 impl StoredState {
+    /// Notes that the log is open. This also closes a folder from before 0.4 to all earlier releases,
+    /// because those that have refused it would misread its converted specs.
+    pub(crate) const fn note_open(&mut self) {
+        self.clean_end = None;
+        if self.version < FORMAT {
+            self.version = FORMAT_MAX;
+        }
+    }
+
     /// Notes that another member remembers more of this node than its disk has.
     pub(crate) fn note_outdated(&mut self) {
         // A snapshot of a whole disk may have served any number of times without being noticed.
@@ -232,13 +241,8 @@ fn parse(path: &Path, content: &[u8]) -> Result<StoredState, Error> {
             found,
             supported: FORMAT_MAX,
         }),
-        Some(FORMAT..) => serde_json::from_value(value).map_err(|error| corrupt(error.to_string())),
-        Some(found) => Err(Error::OlderFormat {
-            path: path.to_owned(),
-            found,
-            supported: FORMAT,
-        }),
-        None => Err(corrupt("it has no version".into())),
+        Some(1..) => serde_json::from_value(value).map_err(|error| corrupt(error.to_string())),
+        Some(0) | None => Err(corrupt("it has no version".into())),
     }
 }
 

@@ -3,8 +3,10 @@
 
 use crate::Error;
 use crate::error::DiskContext;
-use crate::log::entry_codec::{Body, decode};
-use crate::log::frame::{FRAME_HEAD_LEN, HEADER_LEN, body_at, read_header, readable_after};
+use crate::log::entry_codec::{Body, decode_format};
+use crate::log::frame::{
+    FRAME_HEAD_LEN, HEADER_LEN, body_at, format_of, read_header, readable_after,
+};
 use crate::log::hard_state::StoredState;
 use crate::raft_types::{Entry, LogId};
 use bytes::Bytes;
@@ -34,6 +36,8 @@ pub(crate) struct Recovered {
     pub committed: Option<LogId>,
     /// Files, oldest first.
     pub segments: Vec<Segment>,
+    /// Format of the last file.
+    pub format: u32,
     /// Last file, open for appends.
     pub active: Option<Arc<dyn DiskFile>>,
 }
@@ -127,7 +131,7 @@ pub(crate) async fn numbers(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, Err
 /// entry.
 pub(crate) fn has_torn_header(path: &Path, content: &Bytes) -> bool {
     match read_header(path, content, MAGIC) {
-        Ok(_) | Err(Error::NewerFormat { .. } | Error::OlderFormat { .. }) => false,
+        Ok(_) | Err(Error::NewerFormat { .. }) => false,
         Err(_) => body_at(content, HEADER_LEN).is_none() && !readable_after(content, 0),
     }
 }
@@ -189,10 +193,13 @@ impl Replay {
             number,
             last_index: None,
         };
+        self.found.format = format_of(content);
         let mut position = HEADER_LEN;
         while let Some(body) = body_at(content, position) {
             let wrong = |reason: String| corrupt(path, position as u64, reason);
-            match decode(&body).map_err(|error| wrong(error.to_string()))? {
+            match decode_format(self.found.format, &body)
+                .map_err(|error| wrong(error.to_string()))?
+            {
                 Body::Entries { committed, entries } => {
                     self.found.committed = self.found.committed.max(committed);
                     for entry in entries {

@@ -8,11 +8,14 @@
 
 use crate::Error;
 use crate::error::DiskContext;
-use crate::log::frame::{FRAME_HEAD_LEN, HEADER_LEN, Reader, body_at, frame, header, read_header};
+use crate::log::frame::{
+    FORMAT, FRAME_HEAD_LEN, HEADER_LEN, Reader, body_at, format_of, frame, header, read_header,
+};
 use crate::raft_types::SnapshotMeta;
 use bytes::{Bytes, BytesMut};
-use millstream_metadata::{Image, Record, decode, encode};
+use millstream_metadata::{Image, Record, decode_format, encode};
 use millstream_runtime::Disk;
+use serde::de::IgnoredAny;
 use std::path::{Path, PathBuf};
 
 /// First bytes of a snapshot. Stored: never change.
@@ -48,6 +51,7 @@ pub(crate) fn to_bytes(meta: &SnapshotMeta, image: &Image) -> std::io::Result<By
 /// Decodes a snapshot. `path` is used in errors.
 pub(crate) fn from_bytes(path: &Path, file: &Bytes) -> Result<(SnapshotMeta, Image), Error> {
     read_header(path, file, MAGIC)?;
+    let format = format_of(file);
     let mut position = HEADER_LEN;
     let mut count = 0u64;
     let mut meta = None;
@@ -68,8 +72,15 @@ pub(crate) fn from_bytes(path: &Path, file: &Bytes) -> Result<(SnapshotMeta, Ima
                 meta = Some(parsed);
             }
             Some(RECORDS) => {
-                let records = decode(reader.0).map_err(|error| corrupt(error.to_string()))?;
-                count += records.len() as u64;
+                let records = decode_format(format, reader.0);
+                let records = records.map_err(|error| corrupt(error.to_string()))?;
+                // A conversion can add and drop records.
+                count += match format {
+                    FORMAT => records.len(),
+                    _ => {
+                        serde_json::from_slice(reader.0).map_or(0, |all: Vec<IgnoredAny>| all.len())
+                    }
+                } as u64;
                 image
                     .replay_all(&records)
                     .map_err(|error| corrupt(error.to_string()))?;

@@ -5,7 +5,8 @@
 
 use crate::Error;
 use crate::error::DiskContext;
-use crate::log::hard_state::HardState;
+use crate::log::frame::FORMAT;
+use crate::log::hard_state::{HardState, StoredState};
 use crate::log::recovery::{Recovered, Segment, recover};
 use crate::log::writer::{Command, QUEUE_LEN, Writer, create_segment};
 use crate::raft_types::{Entry, LogId, ReplicaId, TypeConfig, Vote};
@@ -60,23 +61,23 @@ impl LogStore {
             entries,
             committed,
             mut segments,
+            format,
             active,
         } = recover(&*disk, dir, &stored).await?;
-        let active = match active {
-            Some(active) => active,
-            None => {
-                segments = vec![Segment {
-                    number: 1,
-                    last_index: None,
-                }];
-                create_segment(&*disk, dir, 1).await?
-            }
+        // Precedes a new file, which would contradict the stored clean end.
+        let opened = hard_state.update(StoredState::note_open).await;
+        opened.disk_context("write", dir)?;
+        // The records in a file of an older format are converted at each start, so it gets no new ones.
+        let active = if let Some(active) = active.filter(|_| format == FORMAT) {
+            active
+        } else {
+            let number = segments.last().map_or(0, |last| last.number) + 1;
+            segments.push(Segment {
+                number,
+                last_index: None,
+            });
+            create_segment(&*disk, dir, number).await?
         };
-        // The log is open from here on, so its stored clean end becomes invalid.
-        hard_state
-            .update(|stored| stored.clean_end = None)
-            .await
-            .disk_context("write", dir)?;
         let log = Arc::new(Mutex::new(Log {
             entries,
             purged: stored.purged,

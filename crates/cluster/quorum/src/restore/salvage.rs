@@ -7,8 +7,8 @@
 //! ```
 
 use crate::Error;
-use crate::log::entry_codec::{Body, decode};
-use crate::log::frame::{FRAME_HEAD_LEN, HEADER_LEN, body_at, read_header};
+use crate::log::entry_codec::{Body, decode_format};
+use crate::log::frame::{FRAME_HEAD_LEN, HEADER_LEN, body_at, format_of, read_header};
 use crate::log::hard_state::CleanEnd;
 use crate::log::recovery::{MAGIC, has_torn_header};
 use crate::log::state_machine::controller_epoch;
@@ -80,6 +80,7 @@ impl Scanned {
             }
             Err(error) => return Err(error),
         }
+        let decode = |body: &[u8]| decode_format(format_of(file.content), body);
         let mut position = HEADER_LEN;
         while position < file.content.len() {
             if let Some(body) = body_at(file.content, position) {

@@ -357,8 +357,7 @@ impl RowWriter {
     ) -> Result<(), OperatorError> {
         if learned(self.form.clone(), rows, &keys) != self.form {
             let _guard = self.learning.0.lock().await;
-            // The target keeps its rows in a reset, so their ids must not change.
-            let fact = format!("{}form of the keys of {}", Report::LASTING, self.topic_id);
+            let fact = crate::identity::key_form_fact(&self.topic_id);
             let mut stored = self.form.clone();
             if let Some(report) = &self.report {
                 stored = report.load_fact(&fact).await?.unwrap_or(stored);

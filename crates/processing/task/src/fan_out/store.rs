@@ -37,12 +37,18 @@ const BARRIER: &str = "barrier";
 pub(super) struct Stored {
     pub offset: Offset,
     /// A leader epoch in which the input reached `offset`.
+    #[serde(default = "unknown_epoch")]
     pub epoch: LeaderEpoch,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<u64>,
     /// Set in the mark of a cursor that reads a compacted topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tombstones: Option<TombstoneWatch>,
+}
+
+/// Format 1 has no epochs.
+const fn unknown_epoch() -> LeaderEpoch {
+    LeaderEpoch::NONE
 }
 
 impl Stored {

@@ -68,28 +68,39 @@ pub(super) struct Checkpoint {
     /// For each of these offsets, a leader epoch in which the log reached it.
     pub epochs: Vec<Vec<LeaderEpoch>>,
     /// Indexes of the inputs that are tables.
+    #[serde(default)]
     pub tables: Vec<usize>,
     /// Topic of the first output of a view or stream.
     pub output: Option<TopicId>,
     /// Watch of each partition of each input.
+    #[serde(default)]
     pub tombstones: Vec<Vec<TombstoneWatch>>,
     /// Set if the results are in the changelog, and the output topic has those of an earlier state.
+    #[serde(default)]
     pub is_staging: bool,
     /// Set if a view without earlier results has not caught up yet.
+    #[serde(default)]
     pub is_partial: bool,
     /// Number of rows on which the query of a view fails.
+    #[serde(default)]
     pub failed_rows: u64,
     /// Set if the owner and the standbys keep the state in local copies.
+    #[serde(default)]
     pub is_on_disk: bool,
     /// Records that the operator holds back, if it does that.
+    #[serde(default)]
     pub waiting: Option<Waiting>,
     /// Latest time of a commit, if the state has timers.
+    #[serde(default)]
     pub stored_time: Option<TimestampMs>,
     /// Set if no record was joined with one of the tables yet.
+    #[serde(default)]
     pub has_new_tables: bool,
     /// [`crate::ColumnNames::id`] of the results.
+    #[serde(default)]
     pub names_id: i32,
     /// Origins with an event time that the graph does not show; `None` before the first horizon.
+    #[serde(default)]
     pub joined_origins: Option<Vec<crate::Origin>>,
     /// Records after the offsets that a function has processed in the order of time.
     #[serde(default)]
@@ -460,7 +471,8 @@ pub(super) fn find<T: DeserializeOwned>(records: &Columns, key: &[u8]) -> Result
 }
 
 fn parse<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(value).map_err(|error| {
+    let converted = millstream_upgrade::task::checkpoint(value);
+    serde_json::from_slice(converted.as_deref().unwrap_or(value)).map_err(|error| {
         Error::new(
             ErrorKind::Corrupt,
             format!("the stored state can't be read: {error}; reset to compute it again"),

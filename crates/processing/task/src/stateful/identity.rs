@@ -17,6 +17,7 @@ use millstream_record::Columns;
 use millstream_types::{ErrorKind, TopicId};
 use millstream_upgrade::LEVEL_OF_LAYOUTS;
 use millstream_upgrade::state::{Conversion, Entry, layout_in_0_4};
+use millstream_upgrade::task::{FUNCTION, function_entry, is_old_function};
 use serde::{Deserialize, Serialize};
 
 /// The tables of a state, with their operators, keys and values.
@@ -135,6 +136,9 @@ pub(super) async fn reconcile(
         stored.read(&records)?;
     }
     stored.set_checkpoint(last);
+    if is_old_function(&stored.fingerprint) && plan.fingerprint == FUNCTION {
+        return convert_function(restore, reader, last).await;
+    }
     if stored.fits(plan) {
         return Ok(true);
     }
@@ -218,6 +222,34 @@ async fn convert(
     changes.push_json(CHECKPOINT, &next.short())?;
     append(restore, reader, changes).await?;
     restore.transaction.commit_offsets(&[]).await.map_err(halt)
+}
+
+/// Like [`convert`] for a function of format 1, whose new header marks the conversion. Returns true
+/// if the state has that header already: the old one stays before it until a compaction.
+async fn convert_function(
+    restore: &Restore<'_>,
+    reader: &RangeReader,
+    last: &Checkpoint,
+) -> Result<bool, Halt> {
+    let context = &restore.job.context;
+    let header = format!(r#"{{"fingerprint":"{FUNCTION}","definition":""}}"#);
+    let found = changelog::search(&*context.topics, restore.shard, HEADER, SEARCH_OFFSETS);
+    let found = found.await.map_err(halt)?;
+    if found.is_some_and(|(_, found)| found == header.as_bytes()) {
+        return Ok(true);
+    }
+    rewrite(restore, again(reader), |(key, _)| (key, None)).await?;
+    rewrite(restore, again(reader), function_entry).await?;
+    let next = Checkpoint {
+        id: context.runtime.random.next_u64(),
+        ..last.clone()
+    };
+    let mut changes = Changes::new(context.runtime.clock.now());
+    changes.push(HEADER, &[], Some(header.as_bytes()));
+    changes.push_json(CHECKPOINT, &next.short())?;
+    append(restore, reader, changes).await?;
+    let committed = restore.transaction.commit_offsets(&[]).await;
+    committed.map(|()| false).map_err(halt)
 }
 
 async fn rewrite(

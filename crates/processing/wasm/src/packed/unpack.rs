@@ -70,6 +70,11 @@ pub enum Malformed {
         /// Index of the section.
         section: usize,
     },
+    /// The changed states lack their records, as those of earlier SDKs do.
+    #[error(
+        "its states have the layout of an earlier SDK; build the function again, and deploy it"
+    )]
+    OldStates,
     /// A header name is not UTF-8.
     #[error("a header's name is not UTF-8")]
     HeaderName,
@@ -344,7 +349,12 @@ impl<'a> Sections<'a> {
     }
 
     fn states(&mut self, count: usize, latin1: bool) -> Result<States<'a>, Malformed> {
-        let indexes = self.exact(count.saturating_mul(8), false)?;
+        let indexes = match self.exact(count.saturating_mul(8), false) {
+            Err(Malformed::Length { found, .. }) if found == count.saturating_mul(4) => {
+                return Err(Malformed::OldStates);
+            }
+            indexes => indexes?,
+        };
         let mut values = self.column(count, false)?;
         values.latin1 = latin1 && !values.data.is_ascii();
         Ok(States {
