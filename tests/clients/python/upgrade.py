@@ -154,6 +154,9 @@ SCHEMAS = {
     "history-value.json": json.dumps({"type": "object", "properties": {"round": {"type": "integer"}}}),
     "unused-value.proto": 'syntax = "proto3"; message Unused { string name = 1; }',
 }
+KINDS = ["function", "stream", "connector", "rule", "schedule", "delay", "alert"]
+# Names of the objects that `upgrade check` has said would stop.
+STOPPING = [] if STEP == "create" else MORE
 session = requests.Session()
 
 
@@ -263,13 +266,32 @@ def consume_in_groups(n):
     assert (received := run("queue receive jobs --wait 20s --delete")) == [str(n)], received
 
 
+def has(name):
+    """Returns whether the archive has an object or topic, which those of earlier releases can lack."""
+    return any(name in (FOLDER / "project" / file).read_text() for file in ["project.toml", "sql/all.sql"])
+
+
+def until_view(name, query, expected, n):
+    """A view that has stopped keeps the rows of the first round."""
+    if has(f"VIEW {name}"):
+        until_rows(query, expected(1 if name in STOPPING else n))
+
+
+def until_stopped(names):
+    """Waits until exactly these deployments have failed, and all others are at work or paused."""
+    states = lambda: [(one["name"], one["state"]) for kind in KINDS for one in call("GET", f"/v1/{kind}s").json()]
+    unusual = lambda: sorted(one for one in states() if one[1] not in ["running", "finished", "paused"])
+    until_equal("the deployments that do not run", unusual, [(name, "failed") for name in sorted(names)])
+
+
 def write_round(n):
     orders = [{"id": 10 * n + amount, "item": 1, "amount": amount, "ordered_at": 1000 * n} for amount in [1, 9]]
     run("topic produce orders", stdin="\n".join(map(json.dumps, orders)))
     rows(f"INSERT INTO stock VALUES ({n}, 'item {n}')")
     send("events", [(str(key), "event") for key in range(KEYS)])
-    send("clicks", [(str(key), "click") for key in range(KEYS)], partitioner="murmur2")
-    rows(f"INSERT INTO payments VALUES ('{ACCOUNT}', 1.01, decode('ff00', 'hex'))")
+    if has("clicks"):
+        send("clicks", [(str(key), "click") for key in range(KEYS)], partitioner="murmur2")
+        rows(f"INSERT INTO payments VALUES ('{ACCOUNT}', 1.01, decode('ff00', 'hex'))")
     for codec in CODECS:
         send("packed", [(None, f"{n} {codec} " * 50)], compression_type=codec)
     for key, value in [("key", "replaced"), ("key", str(n)), (f"round {n}", "last")]:
@@ -279,9 +301,10 @@ def write_round(n):
     consume_in_groups(n)
     send("cold", [(None, str(n))])
     run("tier offload cold --drop-local")
-    send("paged", [(None, str(n))] * SEGMENTS, batch_num_messages=1, max_in_flight=1)
-    run("tier offload paged --drop-local")
-    write_readings(n)
+    if has("paged"):
+        send("paged", [(None, str(n))] * SEGMENTS, batch_num_messages=1, max_in_flight=1)
+        run("tier offload paged --drop-local")
+        write_readings(n)
     send("history", [(None, json.dumps({"round": n}))])
     run("lake commit history")
     with open(FOLDER / "files/lines.txt", "a") as file:
@@ -297,21 +320,22 @@ def check_rounds(n):
     assert (found := read("packed")) == [f"{one} {codec} " * 50 for one in rounds for codec in CODECS], found
     for topic in ["ledger", "sequenced", "cold"]:
         assert (found := read(topic)) == rounds, (topic, found)
-    assert (found := read("paged")) == sorted(rounds * SEGMENTS), found
+    if has("paged"):
+        assert (found := read("paged")) == sorted(rounds * SEGMENTS), found
+        until_rows("SELECT twice(max(id)) FROM stock", [2 * n])
+        until_rows("""SELECT count(*) FROM "readings$history" WHERE _timestamp >= '1970-01-01T02:00:00Z'""", [4 * n - 2])
     until_equal("compaction", lambda: read("compacted"), ["last"] * (n - 1) + [str(n), "last"])
-    until_rows("SELECT * FROM totals", [f"item 1,{2 * n},{10 * n},5,11,2"])
-    until_rows("SELECT n FROM sessions", [2 * n])
-    until_rows("SELECT n FROM hours ORDER BY since", [2, 3][:n])
-    until_rows("SELECT id, earlier FROM pairs ORDER BY 1", ["11,", "19,", "21,11", "29,19"][: 2 * n])
-    until_rows("SELECT twice(max(id)) FROM stock", [2 * n])
-    until_rows("SELECT n, count(*) FROM spilled GROUP BY 1", [f"{n},{KEYS}"])
+    until_view("totals", "SELECT * FROM totals", lambda n: [f"item 1,{2 * n},{10 * n},5,11,2"], n)
+    until_view("sessions", "SELECT n FROM sessions", lambda n: [2 * n], n)
+    until_view("hours", "SELECT n FROM hours ORDER BY since", lambda n: [2, 3][:n], n)
+    until_view("pairs", "SELECT id, earlier FROM pairs ORDER BY 1", lambda n: ["11,", "19,", "21,11", "29,19"][: 2 * n], n)
+    until_view("spilled", "SELECT n, count(*) FROM spilled GROUP BY 1", lambda n: [f"{n},{KEYS}"], n)
     until_rows("SELECT id FROM large_ids ORDER BY 1", [f"{one}9" for one in rounds])
     until_rows("SELECT shout(name) FROM stock ORDER BY 1", [f"ITEM {one}" for one in rounds])
-    for counts in ["counts", "click_counts"]:
+    for counts in ["counts", "click_counts"] if has("clicks") else ["counts"]:
         until_rows(f"SELECT _value->>'count', count(*) FROM {counts} GROUP BY 1 ORDER BY 1", [f"{one},{KEYS}" for one in rounds])
-    until_rows("SELECT account, encode(receipt, 'hex'), balance FROM balances", [f"{ACCOUNT},ff00,{n}.0{n}"])
+    until_view("balances", "SELECT account, encode(receipt, 'hex'), balance FROM balances", lambda n: [f"{ACCOUNT},ff00,{n}.0{n}"], n)
     until_rows('SELECT "round" FROM "history$history" ORDER BY 1', rounds)
-    until_rows("""SELECT count(*) FROM "readings$history" WHERE _timestamp >= '1970-01-01T02:00:00Z'""", [4 * n - 2])
     until_equal("the file source", lambda: read("lines"), rounds)
     until_equal("the generator", lambda: [str(json.loads(value)["n"]) for value in read("numbers")], rounds)
     until_equal("the rule", lambda: [json.loads(value)["id"] for value in read("pushes")], rounds)
@@ -400,7 +424,7 @@ def assert_within(old, new, path):
         assert old == new, f"{path} was {old}, and is {new}"
 
 
-def verify():
+def verify(*_):
     assert send_sequence(0) == 0, "the node has forgotten the producer, and has stored its batch again"
     check_and_continue()
 
@@ -423,6 +447,7 @@ def check_and_continue():
     check_rounds(1)
     write_round(2)
     check_rounds(2)
+    until_stopped(STOPPING)
     until_equal("the delay", lambda: read("later"), ["delayed"])
     until_equal("the timer", lambda: [json.loads(value) for value in read("quiet")], [{"key": "ada", "count": 1}, {"key": "ada", "quiet": 1}])
     until_equal("the schedules", lambda: [json.loads(value)["type"] for value in read("bus.clock")], ["fired", "due"])
@@ -437,14 +462,15 @@ def check_and_continue():
     until_rows('SELECT "round" + 0.5 FROM "history$history" ORDER BY 1', ["1.5", "2.5"])
 
 
-def restore():
+def restore(*_):
     """A restore does not keep the sequence numbers of producers."""
     run("tier restore --yes")
-    for kind in ["function", "stream", "connector", "rule", "schedule", "delay", "alert"]:
+    for kind in KINDS:
         for name in (one["name"] for one in call("GET", f"/v1/{kind}s").json()):
             if (kind, name) not in PAUSED:
                 call("POST", f"/v1/{kind}s/{name}/resume")
     check_and_continue()
 
 
-globals()[STEP](*MORE)
+if __name__ == "__main__":
+    globals()[STEP](*MORE)

@@ -1,4 +1,4 @@
-"""Kills the node of an archive of 0.4 at each step of its upgrade.
+"""Kills the node of an archive at each step of its upgrade.
 
 The steps are the start, the rise of the feature level, and the commit in which each view stores its layout. `kill` waits for a
 sign of a step in the data folder or the log, and then reads from the folder on which side of the step the kill fell. After the
@@ -115,6 +115,29 @@ def kill():
     ARCHIVED_IDS.write_text(json.dumps(NODE.changelog_ids()))
     kill_around_the_rise()
     kill_around_the_layouts()
+
+
+def kill_old():
+    """Kills the node of a format before 0.4, whose first writes close the folder to older releases and begin a new log file."""
+    state = NODE.data / "metadata/quorum-state"
+    logs = lambda: set(NODE.data.glob("metadata/*.log"))
+    old_state, old_logs = state.read_bytes(), {path: path.read_bytes() for path in logs()}
+
+    def kill_at(moment, has_come):
+        NODE.start(OPTIONS["binary"])
+        NODE.until(moment, has_come, 0)
+        NODE.kill()
+        report(killed=moment, level=NODE.level(), logs=len(logs()))
+        assert all(path.read_bytes() == content for path, content in old_logs.items()), "an old file has changed"
+
+    kill_at("the node writes its state", lambda: state.read_bytes() != old_state)
+    assert json.loads(state.read_text().splitlines()[0])["version"] > 4, "0.4 would open the folder"
+    kill_at("the log has a new file", lambda: len(logs()) > len(old_logs))
+    kill_at("the node writes to the metadata", metadata_changes())
+    kill_at("the level has risen", lambda: NODE.level() > 4)
+    for _ in range(3 * OPTIONS["scale"]):
+        delay = RANDOM.expovariate(2)
+        kill_at(f"{delay:.3f} s after the node is ready", later(delay, NODE.is_ready))
 
 
 def restart():

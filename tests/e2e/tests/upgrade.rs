@@ -1,7 +1,7 @@
-//! A release leaves a data folder and a bucket in the folder `upgrade`. Its patch releases must
-//! continue their work, and a release with other formats must refuse them. The script `upgrade.py`
-//! makes and checks their content.
+//! A release leaves a data folder and a bucket in the folder `upgrade`, and every later release must
+//! continue their work. The script `upgrade.py` makes and checks their content.
 
+mod archives;
 mod buckets;
 mod check;
 mod checks_on_produce;
@@ -11,7 +11,6 @@ mod refusals;
 mod rich;
 mod rolling;
 
-use crate::bad_input::harness::assert_contains;
 use millstream_e2e::{Node, binary, run_program, run_script};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,18 +19,6 @@ use std::process::Command;
 use std::time::SystemTime;
 
 const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/upgrade");
-/// Archive of the last release with other formats. All other archives must open.
-const REFUSED: &str = "0.3.0.tar.zst";
-/// A refusal names the format that it found in [`REFUSED`], and the release that wrote it.
-const OLD_FOLDER: [&str; 2] = ["has format 3,", "0.3 wrote format 3"];
-const OLD_BUCKET: [&str; 2] = ["has format 4,", "0.3 wrote format 4"];
-/// Each refusal also names this release and the way across.
-const REFUSAL: [&str; 4] = [
-    "Millstream 0.4",
-    "millstream link create",
-    "millstream export",
-    "millstream apply",
-];
 const SERVE: &str = "serve --kafka 127.0.0.1:0 --http 127.0.0.1:0 --postgres off \
     --set cluster.listener=127.0.0.1:0";
 /// Iceberg tables and connectors store absolute paths. So each node has a mount namespace, in which
@@ -72,11 +59,15 @@ fn mounting_runner(folder: &Path) -> Vec<String> {
 }
 
 fn run_step(node: &Node, step: &str, more: &[&str]) {
+    run_step_of("upgrade.py", node, step, more);
+}
+
+fn run_step_of(script: &str, node: &Node, step: &str, more: &[&str]) {
     let binary = binary();
     let paths = [binary.to_str().unwrap(), node.folder().to_str().unwrap()];
     let addresses = [node.kafka.as_str(), node.http.as_str()];
     let args = [&[step][..], &paths, &addresses, more].concat();
-    let _ = run_script("upgrade.py", &args, &[]);
+    let _ = run_script(script, &args, &[]);
 }
 
 fn unpack(archive: &Path, folder: &Path) {
@@ -112,106 +103,6 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
         found.insert(path, (changed, bytes));
     }
     found
-}
-
-/// Unpacks the archive [`REFUSED`] without some folders, and checks that `attempts` change nothing.
-fn assert_unchanged(without: &[&str], attempts: impl FnOnce(&Path)) {
-    let old = tempfile::tempdir().unwrap();
-    unpack(&Path::new(ARCHIVES).join(REFUSED), old.path());
-    // A command that takes the lock would create this file again.
-    fs::remove_file(old.path().join("data/.lock")).unwrap();
-    for folder in without {
-        fs::remove_dir_all(old.path().join(folder)).unwrap();
-    }
-    let before = contents(old.path());
-    attempts(old.path());
-    let after = contents(old.path());
-    for path in before.keys().chain(after.keys()) {
-        let is_same = before.get(path) == after.get(path);
-        assert!(is_same, "{} has changed", path.display());
-    }
-}
-
-fn assert_refusal(error: &str, old_format: &[&str]) {
-    assert_contains(error, old_format);
-    assert_contains(error, &REFUSAL);
-}
-
-fn assert_refused(folder: &Path, line: &str, old_format: &[&str]) {
-    let mut command = Command::new(binary());
-    command.args(line.split(' ')).current_dir(folder);
-    let output = command.output().unwrap();
-    let error = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{line}: {error}");
-    assert_refusal(&error, old_format);
-}
-
-#[test]
-fn an_old_data_folder_is_refused_and_unchanged() {
-    assert_unchanged(&[], |old| {
-        assert_refused(old, &format!("{SERVE} --data-dir data"), &OLD_FOLDER);
-        assert_refused(old, "cluster accept-copy data", &OLD_FOLDER);
-        assert_refused(old, "doctor --data-dir data -o json", &OLD_FOLDER);
-        assert_refused(old, "log repair data --yes", &OLD_FOLDER);
-    });
-}
-
-#[test]
-fn an_old_bucket_is_refused_and_unchanged() {
-    assert_unchanged(&[], |old| {
-        let url = format!("tier.url={}", old.join("bucket").display());
-        let mut node = Node::start(&[]);
-        let serve = format!("{SERVE} --data-dir empty --set {url}");
-        assert_refused(node.folder(), &serve, &OLD_BUCKET);
-
-        // A cluster that exists already keeps serving its clients.
-        node.ok(&["topic", "create", "kept"]);
-        assert!(node.stop());
-        node.restart_with(&url);
-        assert_refusal(&node.fails(&["tier", "restore", "--yes"]), &OLD_BUCKET);
-        assert_refusal(&node.fails(&["tier", "backup", "--start"]), &OLD_BUCKET);
-        assert!(node.stop());
-    });
-}
-
-#[test]
-fn an_old_bucket_without_a_backup_is_refused_and_unchanged() {
-    assert_unchanged(&["bucket/millstream=cluster"], |old| {
-        let url = format!("tier.url={}", old.join("bucket").display());
-        let new = tempfile::tempdir().unwrap();
-        let serve = format!("{SERVE} --data-dir empty --set {url}");
-        assert_refused(new.path(), &serve, &OLD_BUCKET);
-    });
-}
-
-/// Checks that the data folder of an archive continues, and that its bucket restores a cluster.
-fn assert_continues(archive: &Path) {
-    let copy = start_node(|folder| {
-        unpack(archive, folder);
-        accept_copy(&folder.join("data"));
-    });
-    run_step(&copy, "verify", &[]);
-    drop(copy);
-    let empty = start_node(|folder| {
-        unpack(archive, folder);
-        fs::remove_dir_all(folder.join("data")).unwrap();
-    });
-    run_step(&empty, "restore", &[]);
-}
-
-#[test]
-fn the_archives_of_this_minor_release_continue() {
-    // Between a change of the formats and the next release, this is the only one.
-    let new = tempfile::NamedTempFile::new().unwrap();
-    write_archive(new.path());
-    assert_continues(new.path());
-    for entry in fs::read_dir(ARCHIVES).unwrap() {
-        let archive = entry.unwrap().path();
-        let is_archive = archive.extension().is_some_and(|it| it == "zst");
-        if is_archive && !archive.ends_with(REFUSED) && !archive.ends_with(rich::ARCHIVE) {
-            assert_continues(&archive);
-        }
-    }
 }
 
 #[test]

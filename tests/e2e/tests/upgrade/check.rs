@@ -1,8 +1,7 @@
 //! `millstream upgrade check` names what a start would do, and changes nothing.
 
 use super::refusals::mend_frames;
-use super::{ARCHIVES, OLD_BUCKET, OLD_FOLDER, assert_refused, assert_unchanged};
-use super::{contents, rich, unpack};
+use super::{ARCHIVES, contents, rich, unpack};
 use crate::bad_input::harness::assert_contains;
 use millstream_e2e::{Node, binary, eventually};
 use serde_json::{Value, json};
@@ -82,12 +81,21 @@ fn nothing_in_the_archives_of_0_4_stops() {
     }
 }
 
-#[test]
-fn the_archive_of_0_3_is_refused() {
-    assert_unchanged(&[], |old| {
-        assert_refused(old, "upgrade check data", &OLD_FOLDER);
-        assert_refused(old, "upgrade check --url bucket", &OLD_BUCKET);
-    });
+/// Returns the sorted names of the objects that would stop. All others must have been checked.
+pub fn stopping(folder: &Path, source: &str) -> Vec<String> {
+    let checked = check(folder, source);
+    assert!(!checked.objects.is_empty(), "{source}: {}", checked.error);
+    let mut names = Vec::new();
+    for object in &checked.objects {
+        println!("{source}: {object}");
+        assert_ne!(object["verdict"], "not checked");
+        if object["verdict"] == "stops" {
+            names.push(object["name"].as_str().unwrap().to_owned());
+        }
+    }
+    assert_eq!(checked.code, i32::from(!names.is_empty()));
+    names.sort();
+    names
 }
 
 fn sql(node: &Node, statement: &str) -> String {

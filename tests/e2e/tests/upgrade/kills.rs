@@ -1,6 +1,7 @@
 //! A kill at any step of an upgrade loses nothing. `upgrade_kills.py` starts and kills the node of
 //! an archive, and then the usual check of that archive must pass.
 
+use super::archives::{self, Archive};
 use super::{ARCHIVES, SETTINGS, accept_copy, mounting_runner, start_node, unpack};
 use millstream_e2e::{binary, run_script};
 use millstream_testing::{own_address, scale, seed};
@@ -38,4 +39,23 @@ fn the_first_archive_continues() {
     super::run_step(&node, "verify", &[]);
     node.kill();
     run("restart", node.folder());
+}
+
+#[test]
+fn the_folder_of_0_3_continues() {
+    assert_survives_kills(&archives::OF_0_3);
+}
+
+#[test]
+fn the_folder_of_0_1_continues() {
+    assert_survives_kills(&archives::OF_0_1);
+}
+
+fn assert_survives_kills(archive: &Archive) {
+    let node = start_node(|folder| {
+        unpack(&archive.path(), folder);
+        accept_copy(&folder.join("data"));
+        run_step("kill_old", folder, &mounting_runner(folder), &SETTINGS);
+    });
+    archive.run_step(&node, "verify");
 }
