@@ -132,3 +132,16 @@ pub(crate) fn downgrade_warning(filters: &[String]) -> String {
         "the broker grants only QoS 0 for {filters:?}, so their messages are lost while the source is not connected: allow QoS 1 at the broker (Mosquitto: max_qos), and restart the connector"
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_of_0_1_0_keeps_its_subscriptions() {
+        let stored = r#"{"client_id":"c","filters":["a/#"],"is_subscribed":true,"short_connections":0,"dropped":null,"warnings":[]}"#;
+        let session: Session = serde_json::from_str(stored).unwrap();
+        assert!(session.is_subscribed && session.unsaved.is_empty());
+        assert_eq!(session.filters, ["a/#".to_owned()].into());
+    }
+}

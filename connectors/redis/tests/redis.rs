@@ -9,6 +9,7 @@ use millstream_connector_redis::testing::Redis;
 use millstream_schema::SchemaType;
 use millstream_task::State;
 use millstream_testing::own_port;
+use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use serde_json::{Value, json};
 
 fn types() -> ConnectorTypes {
@@ -410,4 +411,31 @@ fn one_old_row_among_many_other_keys_is_found() {
     rig.produce(&[("x", "{}")]);
     rig.deploy(json!({"prefix": "[t]"}));
     rig.process.until_stopped("another writer");
+}
+
+#[test]
+fn a_sink_of_0_2_has_not_noted_its_target_and_goes_on() {
+    let mut rig = Rig::new(&[]);
+    rig.produce(&[("1", "{}")]);
+    rig.deploy(json!({}));
+    rig.until_committed(1);
+    rig.process.kill();
+    let Process { node, .. } = &rig.process;
+    let notes = node.topics.records(SOURCE_POSITIONS_TOPIC, 0);
+    let is_new = |key: &&[u8]| key.ends_with(b"own target") || key.starts_with(b"notes:shared");
+    let deletions = Vec::from_iter(
+        notes
+            .keys
+            .iter()
+            .flatten()
+            .filter(is_new)
+            .map(|it| (Some(it), None)),
+    );
+    assert!(deletions.len() >= 2);
+    rig.process
+        .block_on(node.produce_to(SOURCE_POSITIONS_TOPIC, 0, &deletions));
+    rig.process.restart();
+    rig.produce(&[("2", "{}")]);
+    rig.until_committed(2);
+    assert_eq!(rig.process.warnings(), "");
 }

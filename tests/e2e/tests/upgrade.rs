@@ -7,6 +7,7 @@ mod check;
 mod checks_on_produce;
 mod kills;
 mod level_of_connectors;
+mod offsets_table;
 mod refusals;
 mod rich;
 mod rolling;

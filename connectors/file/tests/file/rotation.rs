@@ -617,3 +617,20 @@ async fn a_failover_waits_for_a_copy_that_is_not_rotated_yet() {
     assert_eq!(node.values(), [&first, "b", "c"]);
     assert!(host.stop().await);
 }
+
+#[tokio::test]
+async fn a_position_of_0_1_0_goes_on_with_untyped_records() {
+    let (node, _) = crate::harness::read("f.csv", b"zip\n7\n", json!({})).await;
+    let host = node.start();
+    host.pause(&key()).await.unwrap();
+    let older = |now: serde_json::Value| {
+        let fields = "offset line discarding path inode born_us modified_us head tail".split(' ');
+        Ok(fields.map(|name| (name, now[name].clone())).collect())
+    };
+    host.edit_positions(&key(), older).await.unwrap();
+    append(&node.folder.path().join("f.csv"), "01001\n8\ntrue\n");
+    host.resume(&key()).await.unwrap();
+    let expected = ["7", "\"01001\"", "8", "true"].map(|it| format!(r#"{{"zip":{it}}}"#));
+    until("the new rows", || node.values() == expected).await;
+    assert!(host.stop().await);
+}

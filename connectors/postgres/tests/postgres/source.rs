@@ -2,6 +2,8 @@
 
 #[path = "source/changes.rs"]
 mod changes;
+#[path = "source/earlier.rs"]
+mod earlier;
 #[path = "source/failures.rs"]
 mod failures;
 #[path = "source/publications.rs"]
