@@ -125,6 +125,7 @@ impl Binder<'_> {
     /// Returns the bound input of a projection, and the projection.
     fn projection(&mut self, projection: Projection) -> Result<(Bound, Bound)> {
         let input = self.input(projection.input)?;
+        let input = self.kept_apart(input)?;
         let values = self.over(&[&input], |binder| binder.exprs(&projection.expr))?;
         let selected = Bound::project(input.plan.clone(), values, &projection.schema)?;
         Ok((input, selected))

@@ -7,6 +7,7 @@ use super::{Binder, Bound, Scope, Value};
 use crate::SqlState;
 use crate::opaque_filters::OPAQUE;
 use crate::sharing::expression::{Place, SharedExpression, weight};
+use crate::sharing::filters::is_computed;
 use crate::sharing::named::NamedQuery;
 use crate::sharing::queries::for_uses;
 use crate::sharing::rows::Stage;
@@ -30,6 +31,8 @@ const CLOCK_GROWTH_MAX: usize = 128;
 const UNSHARED_GROWTH_MAX: usize = 1_000;
 /// Weight that any expression may have, because some calls are bound to many nodes.
 const FREE_WEIGHT: usize = 64;
+/// Most projections that the optimizer may merge.
+const MERGED_MAX: usize = 4;
 /// Functions whose plans have several copies of an argument.
 const REPEATING: [&str; 5] = ["coalesce", "nullif", "greatest", "least", CASE];
 
@@ -120,6 +123,24 @@ impl Binder<'_> {
         self.repeats.nodes.set(nodes);
         self.repeats.is_inside = was_inside;
         bound
+    }
+
+    /// Ends a long run of projections with an alias. The optimizer would merge them into one deep
+    /// expression, which is not shared.
+    pub(super) fn kept_apart(&self, rows: Bound) -> Result<Bound> {
+        let run = std::iter::successors(Some(&rows.plan), |node| match node {
+            LogicalPlan::Projection(_) | LogicalPlan::Filter(_) => node.inputs().pop(),
+            _ => None,
+        });
+        let is_computing = |node: &&LogicalPlan| matches!(node, LogicalPlan::Projection(it) if it.expr.iter().any(is_computed));
+        if !self.is_sharing() || run.filter(is_computing).count() < MERGED_MAX {
+            return Ok(rows);
+        }
+        let names = rows.plan.schema().clone();
+        let rows = rows
+            .map(|_, value| self.known(value))?
+            .alias("__step".into())?;
+        Bound::project(rows.plan, rows.columns, &names)
     }
 
     /// Binds a named query at its first use. `source` owns the query.

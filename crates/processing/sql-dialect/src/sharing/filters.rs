@@ -112,7 +112,7 @@ fn positions<'a>(exprs: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -
 }
 
 /// The optimizer can take a cast out of a condition again, and a scan can then use it.
-fn is_computed(expr: &Expr) -> bool {
+pub(crate) fn is_computed(expr: &Expr) -> bool {
     match expr {
         Expr::Alias(alias) => is_computed(&alias.expr),
         Expr::Cast(cast) => is_computed(&cast.expr),
