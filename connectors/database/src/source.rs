@@ -44,7 +44,7 @@ pub(crate) use outline::hash;
 pub use row::{Row, RowLimit, Value};
 pub use schemas::Schemas;
 pub(crate) use schemas::registered_table;
-pub use scope::Scope;
+pub use scope::{Scope, check_table_count};
 pub use settings::{Format, Settings, Tables, prefix_problem};
 pub use sweep::Sweep;
 pub use table::{Column, Encoding, Table, TableName, Type, Unfit, topic_name};

@@ -5,7 +5,7 @@ use crate::server::Server;
 use crate::session::Session;
 use crate::{catalog, stream};
 use millstream_connect::{Error, Finding, OperatorError, Problem};
-use millstream_connector_database::source::{Database, Format, Settings};
+use millstream_connector_database::source::{Database, Format, Settings, check_table_count};
 use millstream_types::ErrorKind;
 use mongodb::bson::{RawDocumentBuf, doc, rawdoc};
 
@@ -86,7 +86,9 @@ pub(crate) async fn probe(
         .await?;
     let mut missing = scope.names.clone();
     let mut findings = Vec::new();
-    for found in catalog::list(server, &scope, &[]).await? {
+    let collections = catalog::list(server, &scope, &[]).await?;
+    check_table_count(collections.len())?;
+    for found in collections {
         let name = found.as_ref().map_or_else(|it| &it.name, |it| &it.name);
         missing.retain(|other| other != name);
         match found {

@@ -138,6 +138,12 @@ impl Reader {
         let was_read = |name: &str| session.position.streams.contains_key(name);
         let warnings =
             check_selection(&streams, &session.settings, was_read).map_err(task_error)?;
+        if session.position.streams.is_empty() {
+            let selected = streams
+                .iter()
+                .filter(|it| session.settings.selects(&it.name));
+            millstream_connector_database::source::check_table_count(selected.count())?;
+        }
         session.name_topics(&streams).map_err(task_error)?;
         session.recreate_topics(&streams).await?;
         session.prepare(&streams);

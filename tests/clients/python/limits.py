@@ -349,6 +349,32 @@ def compressed_binlog_event():
     return capture_blob("mysql", "my_packed", 150_000_000, is_logged=True, session="SET GLOBAL log_bin_compress = ON;")
 
 
+TABLES = ("Tables of a source, and streams of a tap", "2,500", r"2501 tables, and the limit is 2500\b")
+
+
+@case(*TABLES)
+def postgres_tables():
+    database("postgres", "CREATE SCHEMA many;" + "".join(f"CREATE TABLE many.t{n} (id int);" for n in range(2501)))
+    return fails(source("postgres", "many", "many.*"))
+
+
+@case(*TABLES)
+def mysql_tables():
+    return fails(source("mysql", "many", ",".join(f"t{n}" for n in range(2501))))
+
+
+@case(*TABLES)
+def tap_streams():
+    folder = Path(NODE["folder"], "tap")
+    folder.mkdir()
+    schema = {"type": "object", "properties": {"id": {"type": "integer"}}}
+    streams = [{"tap_stream_id": f"s{n}", "stream": f"s{n}", "schema": schema} for n in range(2501)]
+    for name, text in {"before": "", "after": "", "catalog": json.dumps({"streams": streams})}.items():
+        (folder / name).write_text(text)
+    run(f"connector create tap -t singer -s program=replay.sh -s config.folder={folder} -s tables=* --no-wait")
+    return until_described("tap", "limit")
+
+
 def put_events(*data):
     events = [{"specversion": "1.0", "id": str(n), "source": "/", "type": "t", "data": it} for n, it in enumerate(data)]
     return refused("/v1/buses/probe/events", events, "application/cloudevents-batch+json")

@@ -1,10 +1,29 @@
 //! The tables and columns that the settings select.
 
 use super::{Table, TableName};
+use millstream_connect::OperatorError;
+use millstream_types::ErrorKind;
 use std::collections::HashSet;
 
 /// The sinks' table, which a wildcard leaves out: capturing it could feed a sink its own offsets.
 const OFFSETS_TABLE: &str = "millstream_offsets";
+
+/// Maximum number of tables of one source. Each commit stores the position of all in one batch.
+const TABLES_MAX: usize = 2_500;
+
+/// Checks the number of tables that a source would have.
+///
+/// # Errors
+/// `Invalid` if they are too many.
+pub fn check_table_count(count: usize) -> Result<(), OperatorError> {
+    if count <= TABLES_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "the source would have {count} tables, and the limit is {TABLES_MAX}: divide them among several connectors with `tables`"
+    );
+    Err(OperatorError::new(ErrorKind::Invalid, message))
+}
 
 /// The selected tables and columns.
 #[derive(Debug, Clone, Default)]

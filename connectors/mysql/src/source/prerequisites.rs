@@ -138,7 +138,9 @@ pub(super) async fn probe(
         .await?;
     let (user, host) = user.get(0).rsplit_once('@').unwrap_or((user.get(0), "%"));
     let account = format!("{}@{}", literal(user), literal(host));
-    for table in selected(&mut client, scope).await? {
+    let tables = selected(&mut client, scope).await?;
+    millstream_connector_database::source::check_table_count(tables.len())?;
+    for table in tables {
         for mut finding in table_findings(&mut client, (&table, scope), &account).await {
             // The connector runs without a table that only a wildcard selects.
             if !scope.names.contains(&table) {

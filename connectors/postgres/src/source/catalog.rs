@@ -251,13 +251,18 @@ impl Catalog {
 
     /// Returns the selected tables that exist.
     pub async fn selected(&mut self, sql: &Sql) -> Result<Vec<Relation>, OperatorError> {
+        let names = self.names(sql).await?;
+        self.relations(sql, &names).await
+    }
+
+    /// Returns the names of the selected tables. Those that the settings name need not exist.
+    pub async fn names(&self, sql: &Sql) -> Result<Vec<TableName>, OperatorError> {
         let existing = if self.scope.wildcards.is_empty() {
             Vec::new()
         } else {
             tables(sql, None).await?
         };
-        let names = self.scope.among(existing);
-        self.relations(sql, &names).await
+        Ok(self.scope.among(existing))
     }
 
     /// Returns those of the tables that exist.

@@ -7,7 +7,9 @@ use super::slot::{Slot, create_publication};
 use super::sql::{Sql, get, qualified};
 use crate::connection::quote;
 use millstream_connect::{Finding, OperatorError, Severity, Table, TableColumn};
-use millstream_connector_database::source::{Format, Scope, Settings, TableName};
+use millstream_connector_database::source::{
+    Format, Scope, Settings, TableName, check_table_count,
+};
 use millstream_types::ErrorKind;
 
 const ACTION: &str = "check the prerequisites";
@@ -63,7 +65,9 @@ pub(super) async fn findings(
     let row = sql.row(ACTION, SERVER, &[&slot.name]).await?;
     let mut findings = server_errors(&row, &slot.name, &quote(sql.server.address.user()))?;
     let mut catalog = Catalog::new(&slot.publication, settings.scope::<Session>());
-    let relations = catalog.selected(sql).await?;
+    let names = catalog.names(sql).await?;
+    check_table_count(names.len())?;
+    let relations = catalog.relations(sql, &names).await?;
     let named = &catalog.scope.names;
     for name in named {
         if !relations.iter().any(|other| other.table.name == *name) {

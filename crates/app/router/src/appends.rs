@@ -11,6 +11,7 @@ use millstream_record::{Codec, Columns, ValidationRules, encode};
 use millstream_replica::Error as ReplicaError;
 use millstream_task::Error;
 use millstream_txn::{Guard, Identity, Partition, VerificationRequest, Version};
+use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -25,6 +26,24 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 const BATCH_OVERHEAD_BYTES: usize = 128;
 /// Upper bound for the two length fields of a record header.
 const HEADER_OVERHEAD_BYTES: usize = 10;
+
+/// Size from which the positions of sources are compressed.
+const LARGE_POSITIONS_BYTES: usize = 512 << 10;
+
+impl Router {
+    /// Returns the compression of a task's batch. The position of a source with thousands of tables
+    /// fits into one batch only if it is compressed.
+    pub(crate) fn codec(&self, to: TopicPartition, records: &Columns) -> Codec {
+        let is_large_position = records.payload_bytes() > LARGE_POSITIONS_BYTES
+            && (self.quorum.image().topic(to.topic))
+                .is_some_and(|it| &*it.name == SOURCE_POSITIONS_TOPIC);
+        if is_large_position {
+            Codec::Zstd
+        } else {
+            Codec::None
+        }
+    }
+}
 
 /// Appends one batch with acks=all, and returns its first offset.
 #[derive(Serialize, Deserialize)]

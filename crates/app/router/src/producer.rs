@@ -14,7 +14,7 @@ use futures::future::try_join_all;
 use millstream_coordinator::TransactionalProducer;
 use millstream_coordinator::group::CommitRequest;
 use millstream_metadata::features::LEVEL_OF_SYNCS;
-use millstream_record::{BatchBuilder, Codec, Columns};
+use millstream_record::{BatchBuilder, Columns};
 use millstream_task::{CommittedOffset, Error, Producer};
 use millstream_txn::{Identity, Version, last_sequence, next_sequence};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
@@ -114,7 +114,7 @@ impl LogProducer {
         sequence: i32,
     ) -> Result<(Append, i32), Error> {
         let Identity { producer, epoch } = self.current.lock().identity;
-        let mut builder = BatchBuilder::new(Codec::None)
+        let mut builder = BatchBuilder::new(self.log.codec(partition, records))
             .producer(producer, epoch, sequence)
             .transactional();
         builder.push_columns(&self.log.stamped(partition, records), 0..records.len());

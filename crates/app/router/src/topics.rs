@@ -23,7 +23,7 @@ use millstream_metadata::topics::{
 use millstream_metadata::{AUTOMATIC, Batch, Request, Topic};
 use millstream_partition::{CheckTarget, validation_rules};
 use millstream_peer::{Api, Call};
-use millstream_record::{Codec, Columns, encode};
+use millstream_record::{Columns, encode};
 use millstream_runtime::Runtime;
 use millstream_task::{
     Bounds, CommittedOffset, Compaction, Error, Fetched, Fork, KeptHistory, NewTopic, Producer,
@@ -643,7 +643,10 @@ impl Router {
     }
 
     fn plain_append(&self, partition: TopicPartition, records: &Columns) -> Result<Append, Error> {
-        let batch = encode(&self.stamped(partition, records), Codec::None);
+        let batch = encode(
+            &self.stamped(partition, records),
+            self.codec(partition, records),
+        );
         let batch = batch.map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))?;
         Ok(Append {
             partition,

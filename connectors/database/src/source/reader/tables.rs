@@ -12,7 +12,7 @@ use crate::source::position::{Coverage, Hold, Stage, TablePosition};
 use crate::source::renames::{Former, Identity, RENAMED};
 use crate::source::schemas::{Schemas, former_table};
 use crate::source::table::topic_name;
-use crate::source::{Database, Refused, Table, TableName};
+use crate::source::{Database, Refused, Table, TableName, check_table_count};
 use millstream_connect::{ErrorPolicy, OperatorError, Phase, SourceProgress};
 use millstream_schema::value_subject;
 use millstream_types::ErrorKind;
@@ -406,6 +406,9 @@ impl<D: Database> Session<D> {
 
     /// Adds a capture, and returns its index.
     async fn add(&mut self, opening: Opening) -> Result<usize, OperatorError> {
+        if opening.stored.is_none() {
+            check_table_count(self.captures.len() + 1)?;
+        }
         if let Some(other) = self.captures.iter().find(|it| it.topic == opening.topic) {
             let message = format!(
                 "the tables {} and {} would both write topic {}: finish the upgrade of all nodes, or exclude one",

@@ -3,15 +3,15 @@
 
 use async_trait::async_trait;
 use millstream_coordinator::{Controller, ControllerError, CoordinatorLog, Handle as Coordinator};
-use millstream_metadata::AUTOMATIC;
 use millstream_metadata::producer_ids::AllocateBlock;
 use millstream_metadata::topics::{Create, Ensure, Layout};
+use millstream_metadata::{AUTOMATIC, Image};
 use millstream_partition::{PartitionHandle, Partitions};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_router::new_topic_id;
 use millstream_runtime::Runtime;
 use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
-use millstream_types::{BrokerEpoch, LeaderEpoch, PartitionIndex};
+use millstream_types::{BrokerEpoch, LeaderEpoch, PartitionIndex, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -138,13 +138,13 @@ pub async fn track_leadership(quorum: Quorum, partitions: Partitions, coordinato
             elected: &|index, log| coordinator.elected(index, log),
             resigned: &|index| coordinator.resigned(index),
         };
-        offsets.notify_changes(led_partitions(&partitions, OFFSETS_TOPIC), &mut led);
+        offsets.notify_changes(led_partitions(&partitions, &image, OFFSETS_TOPIC), &mut led);
         let transactions = LeadershipCallbacks {
             elected: &|index, log| coordinator.txn_elected(index, log),
             resigned: &|index| coordinator.txn_resigned(index),
         };
         transactions.notify_changes(
-            led_partitions(&partitions, TRANSACTIONS_TOPIC),
+            led_partitions(&partitions, &image, TRANSACTIONS_TOPIC),
             &mut led_txn,
         );
         let shares = LeadershipCallbacks {
@@ -152,7 +152,7 @@ pub async fn track_leadership(quorum: Quorum, partitions: Partitions, coordinato
             resigned: &|index| coordinator.share_resigned(index),
         };
         shares.notify_changes(
-            led_partitions(&partitions, SHARE_STATE_TOPIC),
+            led_partitions(&partitions, &image, SHARE_STATE_TOPIC),
             &mut led_shares,
         );
         let changed = image.changed_topics(&known).into_iter();
@@ -214,15 +214,16 @@ impl LeadershipCallbacks<'_> {
     }
 }
 
-fn led_partitions(partitions: &Partitions, topic: &str) -> Vec<LedPartition> {
+fn led_partitions(partitions: &Partitions, image: &Image, topic: &str) -> Vec<LedPartition> {
     let led = |handle: PartitionHandle| {
         let bounds = handle.bounds();
         bounds.is_leader.then_some((handle, bounds.leader_epoch))
     };
-    partitions
-        .all()
-        .into_iter()
-        .filter(|handle| handle.topic() == topic)
-        .filter_map(led)
-        .collect()
+    let Some(topic) = image.topic_named(topic) else {
+        return Vec::new();
+    };
+    let ids = topic
+        .partitions()
+        .map(|(index, _)| TopicPartition::new(topic.id, index));
+    ids.filter_map(|id| led(partitions.get(id).ok()?)).collect()
 }
