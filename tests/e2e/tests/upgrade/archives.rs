@@ -28,13 +28,13 @@ const CHANGED_VIEWS: Archive = Archive {
     file: "changed_views.tar.zst",
     sha256: "c8a5ca02392eb5d72af6ce4476f180501f5c8a09aaa4e290e012ff68ff554d92",
     script: "upgrade_views.py",
-    stops: &[],
+    stops: &["joined", "times"],
 };
 const ORIGINAL_FORMS: Archive = Archive {
     file: "original_forms.tar.zst",
     sha256: "c5b04efd2f4656aff136b990d2ce3c61e326c1e76cd31ac9122dbea8241c9012",
     script: "upgrade_views.py",
-    stops: &[],
+    stops: &["highest"],
 };
 const OF_0_2: Archive = Archive {
     file: "0.2.0.tar.zst",
