@@ -147,7 +147,7 @@ pub(crate) async fn apply_retention(shared: &Arc<Shared>, folder: &Arc<Folder>) 
     let now = shared.runtime.clock.trusted_now().unwrap_or(TimestampMs(0));
     for handle in shared.open_in(folder) {
         let partition = &handle.0;
-        if shared.cleaners.is_compacting(partition.id) {
+        if shared.cleaners.is_compacting(partition.id) || shared.is_restoring(partition.id) {
             // The next round handles this log.
             continue;
         }

@@ -425,6 +425,13 @@ impl Shared {
         open.collect()
     }
 
+    /// Returns whether a restore may be writing the log. The producer state in memory is empty until
+    /// it ends, so a snapshot of it would hide aborted transactions.
+    pub(crate) fn is_restoring(&self, id: TopicPartition) -> bool {
+        let image = self.image.borrow();
+        image.topic(id.topic).is_some_and(|it| it.is_restoring)
+    }
+
     /// Open partitions of a data folder.
     pub(crate) fn open_in(&self, folder: &Arc<Folder>) -> Vec<PartitionHandle> {
         let mut open = self.open();

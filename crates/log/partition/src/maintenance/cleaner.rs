@@ -259,6 +259,7 @@ async fn take_dirtiest(shared: &Arc<Shared>) -> Option<Due> {
             || !partition.folder.is_online()
             || cleaners.is_compacting(partition.id)
             || cleaners.is_backing_off(partition.id, now)
+            || shared.is_restoring(partition.id)
         {
             continue;
         }
