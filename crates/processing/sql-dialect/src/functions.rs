@@ -22,6 +22,7 @@ pub(crate) mod kernel;
 pub(crate) mod keys;
 pub(crate) mod marked;
 pub(crate) mod math;
+mod measured;
 pub(crate) mod microseconds;
 pub(crate) mod number_casts;
 pub(crate) mod number_template;
@@ -75,6 +76,8 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
         time_zone::AtTimeZone::new(),
     )))?;
     state.register_udaf(Arc::new(AggregateUDF::new_from_impl(sum::Sum::default())))?;
+    let collecting = measured::Collecting(state.udaf("array_agg")?);
+    state.register_udaf(Arc::new(collecting.into()))?;
     // This also removes its alias, through which it would come back.
     state.deregister_udaf("percentile_cont")?;
     for function in percentile::Percentile::all() {

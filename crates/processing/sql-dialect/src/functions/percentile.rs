@@ -4,6 +4,7 @@
 //! six digits. Both return an array for an array of fractions. `mode` is the most frequent value.
 
 use super::kernel::SIGNATURE;
+use super::measured::Measured;
 use super::time_arithmetic::scaled;
 use super::time_rows::interval_micros;
 use crate::{Error, SqlState, array_bytes};
@@ -93,14 +94,15 @@ impl AggregateUDFImpl for Percentile {
             nulls_first: false,
             ..options
         };
-        Ok(Box::new(Values {
+        let values: Box<dyn Accumulator> = Box::new(Values {
             function: *self,
             fractions: fractions(&args)?,
             result: args.return_type().clone(),
             order,
             data_type,
             arrays: Vec::new(),
-        }))
+        });
+        Ok(Measured::new(values, Accumulator::size))
     }
 
     fn supports_within_group_clause(&self) -> bool {

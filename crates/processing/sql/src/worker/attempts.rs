@@ -6,18 +6,31 @@ use crate::both::query::Context;
 use crate::worker::distributed::coordinator;
 use crate::worker::memory_pool::{Policy, QueryPool};
 use crate::worker::spill;
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{DataFusionError, Result, resources_err};
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
-use datafusion::logical_expr::LogicalPlan;
+use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_plan::execute_stream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryFutureExt};
+use millstream_sql_dialect::SharedRows;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest wait for the tasks of a failed attempt to free their memory.
 const FREE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Aggregates that keep all their values in memory.
+const COLLECTING: [&str; 5] = [
+    "array_agg",
+    "string_agg",
+    "percentile_cont",
+    "percentile_disc",
+    "mode",
+];
+/// The names of the operators that hold those values: the aggregate, and the sort for its ORDER BY.
+const COLLECTORS: [&str; 2] = ["AggregateStream", "ExternalSorter"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Attempt {
@@ -38,7 +51,9 @@ impl Attempts {
         let limits = &self.context.limits;
         let mut attempt = Attempt::Anywhere;
         if limits.spill_bytes_max > 0 {
-            self.set_policy(Policy::Cautious);
+            if !only_collects(&self.logical) {
+                self.set_policy(Policy::Cautious);
+            }
             if limits.spills_at_once {
                 attempt = Attempt::WithDisk;
             }
@@ -106,7 +121,11 @@ impl Attempts {
             return Ok(Attempt::OneNode);
         }
         let is_memory = matches!(error.find_root(), DataFusionError::ResourcesExhausted(_));
-        if failed == Attempt::WithDisk || !is_memory {
+        let is_collected = COLLECTORS.iter().any(|it| error.to_string().contains(it));
+        if failed == Attempt::WithDisk
+            || !is_memory
+            || (is_collected && only_collects(&self.logical))
+        {
             return Err(error);
         }
         if context.limits.spill_bytes_max == 0 {
@@ -133,4 +152,31 @@ impl Attempts {
             *pool.policy.lock() = policy;
         }
     }
+}
+
+/// Returns whether a plan keeps rows only to collect all of them in one group. The disk cannot help it.
+fn only_collects(plan: &LogicalPlan) -> bool {
+    use LogicalPlan as P;
+    let collects = |call: &Expr| {
+        matches!(call.clone().unalias(), Expr::AggregateFunction(call)
+            if COLLECTING.contains(&call.func.name()) && !call.params.distinct && call.params.filter.is_none())
+    };
+    let mut has_aggregate = false;
+    let visited = plan.apply_with_subqueries(|node| {
+        Ok(match node {
+            P::Aggregate(it) if it.group_expr.is_empty() && it.aggr_expr.iter().all(collects) => {
+                has_aggregate = true;
+                TreeNodeRecursion::Continue
+            }
+            P::TableScan(_) if SharedRows::of(node).is_none() => TreeNodeRecursion::Continue,
+            P::EmptyRelation(_)
+            | P::Projection(_)
+            | P::Filter(_)
+            | P::SubqueryAlias(_)
+            | P::Unnest(_)
+            | P::Union(_) => TreeNodeRecursion::Continue,
+            _ => TreeNodeRecursion::Stop,
+        })
+    });
+    has_aggregate && matches!(visited, Ok(TreeNodeRecursion::Continue))
 }
