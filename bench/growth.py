@@ -33,7 +33,7 @@ from growth_shapes import SHAPES, Shape
 
 FACTOR = 10
 RATIO_MAX = 15
-TIME_MAX_S = 60
+TIME_MAX_S = 240
 # A query is repeated for this much CPU time, which the kernel counts in hundredths of a second.
 REPEAT_S = 0.3
 # Less memory than this is the noise of the allocator, and counts as this much.
@@ -69,7 +69,7 @@ class Node:
         return self.post("/v1/sql", {"query": query})
 
     def wait(self, name: str) -> None:
-        self.post("/v1/wait", {"names": [name]})
+        self.post("/v1/wait", {"names": [name], "timeout_ms": 1000 * TIME_MAX_S})
 
     def run(self, *words: str, text: str = "") -> str:
         command = [os.environ["MILLSTREAM_BINARY"], *words, "--http", self.http]

@@ -98,6 +98,7 @@ SHAPES = [
     long("chain: OR of patterns", 200, "SELECT id FROM few WHERE @", "x LIKE '%v#'", " OR "),
     long("chain: AND", 200, "SELECT id FROM t WHERE @", "id <> -#", " AND "),
     long("chain: AND of ranges", 200, "SELECT id FROM few WHERE @", "(id < #00 OR a > #)", " AND "),
+    long("chain: AND above a join", 200, "SELECT l.id FROM few l JOIN few r ON l.id = r.id WHERE @", "(l.id < #00 OR l.a > #)", " AND ", NO_STREAM),
     long("chain: OR as a value", 200, "SELECT id, @ AS v FROM few", "id > #", " OR "),
     long("chain: +", 200, "SELECT id, @ AS v FROM few", "a * #", " + "),
     long("chain: + of numerics", 200, "SELECT id, @ AS v FROM few", "a * 0.#", " + "),

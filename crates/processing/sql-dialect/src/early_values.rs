@@ -12,19 +12,16 @@
 use crate::Semantics;
 use crate::functions::marked;
 use crate::functions::steps::{Steps, input};
-use crate::subqueries::{keeping_names, subquery_of};
+use crate::subqueries::{columns, is_fixed_in_place, keeping_names, project};
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, JoinType, Result};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{
-    Expr, ExprSchemable, LogicalPlan, Projection, Volatility, ident, when,
-};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, ident, when};
 use datafusion::optimizer::optimize_projections::OptimizeProjections;
 use datafusion::optimizer::{OptimizerContext, OptimizerRule};
 use millstream_upgrade::Meaning;
-use std::sync::Arc;
 
 const LOOKUPS: [&str; 3] = ["get_field", "json_as_text", "json_get"];
 
@@ -95,7 +92,7 @@ impl Finder {
             return Ok(Transformed::no(node));
         }
         let replaced = with_inputs(replaced, std::mem::take(&mut self.found))?;
-        let own = columns(node.schema()).collect();
+        let own = columns(node.schema());
         project(replaced.recompute_schema()?, own).map(Transformed::yes)
     }
 
@@ -105,7 +102,7 @@ impl Finder {
         }
         let field = expr.to_field(schema)?.1;
         // The marks of a result would be lost.
-        if self.only_lookups || !field.metadata().is_empty() || expr.exists(is_bound_to_place)? {
+        if self.only_lookups || !field.metadata().is_empty() || is_fixed_in_place(expr) {
             return Ok(None);
         }
         let mut operands = Vec::new();
@@ -165,7 +162,7 @@ fn with_values(mut plan: LogicalPlan, values: Vec<Early>) -> Result<LogicalPlan>
     if here.is_empty() {
         return Ok(plan);
     }
-    let all = columns(plan.schema()).chain(here).collect();
+    let all = [columns(plan.schema()), here].concat();
     project(plan, all)
 }
 
@@ -260,14 +257,6 @@ fn is_lookup(expr: &Expr) -> bool {
     }
 }
 
-fn is_bound_to_place(part: &Expr) -> Result<bool> {
-    Ok(match part {
-        Expr::ScalarFunction(call) => call.func.signature().volatility != Volatility::Immutable,
-        Expr::OuterReferenceColumn(..) | Expr::Placeholder(_) => true,
-        other => subquery_of(other).is_some(),
-    })
-}
-
 /// Replaces the outermost lookups of an expression.
 fn map_operands(expr: &Expr, mut change: impl FnMut(Expr) -> Result<Expr>) -> Result<Expr> {
     let changed = expr.clone().transform_down(|part| {
@@ -286,12 +275,4 @@ fn map_operands(expr: &Expr, mut change: impl FnMut(Expr) -> Result<Expr>) -> Re
 fn has_columns(schema: &DFSchema, expr: &Expr) -> bool {
     let mut read = expr.column_refs().into_iter();
     read.all(|column| schema.is_column_from_schema(column))
-}
-
-fn columns(schema: &DFSchema) -> impl Iterator<Item = Expr> + use<> {
-    schema.columns().into_iter().map(Expr::Column)
-}
-
-fn project(rows: LogicalPlan, exprs: Vec<Expr>) -> Result<LogicalPlan> {
-    Projection::try_new(exprs, Arc::new(rows)).map(LogicalPlan::Projection)
 }

@@ -2,15 +2,21 @@
 //! `s ~ '^[0-9]+$' AND s::int > 5`. DataFusion merges and reorders conditions, and computes both
 //! sides of AND and OR, and the arguments of an aggregate with FILTER, for all rows.
 
+use crate::chains::{SHORT_LINKS_MAX, balanced};
 use crate::functions::kernel::KernelCall;
 use crate::functions::unchecked_formula;
+use crate::opaque_filters::is_group;
 use crate::sharing::expression::SharedExpression;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::{Case, Cast};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::utils::{merge_schema, split_binary_owned, split_conjunction};
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator, binary_expr, lit};
+use datafusion::logical_expr::utils::{
+    merge_schema, split_binary, split_binary_owned, split_conjunction,
+};
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, binary_expr, lit,
+};
 
 /// Functions that fail on no value.
 pub(crate) const TOTAL: [&str; 5] = [
@@ -72,7 +78,7 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
                 let names = NamePreserver::new(&node);
                 let keeping_name = |expr: Expr| -> Result<Transformed<Expr>> {
                     let name = names.save(&expr);
-                    let guarded = guard_expression(expr, &schema)?;
+                    let guarded = shallow(guard_expression(expr, &schema)?)?;
                     Ok(Transformed::yes(name.restore(guarded)))
                 };
                 return node.map_expressions(|expr| match expr {
@@ -83,7 +89,7 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
             _ => None,
         };
         if let Some(condition) = condition {
-            *condition = guard_condition(std::mem::take(condition), &schema)?;
+            *condition = shallow(guard_condition(std::mem::take(condition), &schema)?)?;
         }
         Ok(Transformed::yes(node))
     });
@@ -170,6 +176,26 @@ fn chain(expr: Expr, op: Operator, schema: &DFSchema, is_condition: bool) -> Res
     Ok(Expr::Case(case))
 }
 
+/// Balances the long chains that [`join`] has made. DataFusion hashes each level of an expression.
+fn shallow(expr: Expr) -> Result<Expr> {
+    let changed = expr.transform_down(|part| match &part {
+        Expr::BinaryExpr(BinaryExpr { left, op, .. })
+            if op.is_logic_operator() && split_binary(left, *op).len() > SHORT_LINKS_MAX =>
+        {
+            let op = *op;
+            let parts = split_binary_owned(part, op).into_iter().map(shallow);
+            let all = balanced(parts.collect::<Result<_>>()?, &|a, b| binary_expr(a, op, b));
+            Ok(Transformed::new(
+                all.unwrap_or_default(),
+                true,
+                TreeNodeRecursion::Jump,
+            ))
+        }
+        _ => Ok(Transformed::no(part)),
+    });
+    Ok(changed?.data)
+}
+
 fn join(parts: impl Iterator<Item = Expr>, op: Operator) -> Expr {
     parts
         .reduce(|left, right| binary_expr(left, op, right))
@@ -214,7 +240,7 @@ fn own_risk(expr: &Expr, schema: &DFSchema) -> Risk {
                 Ok(true) => Risk::Division,
                 _ => Risk::None,
             },
-            None if TOTAL.contains(&call.name()) => Risk::None,
+            None if TOTAL.contains(&call.name()) || is_group(expr) => Risk::None,
             // The binder reads a text with a kernel.
             None if KernelCall::of(expr).is_some() && reads_text(&call.args, schema) => Risk::Cast,
             None => Risk::Function,

@@ -1,7 +1,12 @@
 //! Hides computed conditions of filters from DataFusion's interval analysis. From
 //! `at::date = '2026-01-01'` or `n / 100 = 0` that analysis concludes that the column has only one
 //! value, and removes every sort by it.
+//!
+//! It also hides the parts of long conditions, on which DataFusion would spend quadratic time.
 
+use crate::chains::{SHORT_LINKS_MAX, balanced};
+use crate::guards::risk;
+use crate::subqueries::is_fixed_in_place;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::internal_err;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -11,6 +16,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, Volatility,
 };
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 /// Returns its first argument.
@@ -50,11 +56,51 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError>
     Ok(rewritten.data)
 }
 
-/// Returns whether a condition has a cast, arithmetic or a subquery, or a column that the optimizer
-/// has extracted from one.
+/// Joins the later parts of a long conjunction into *groups*, which the optimizer moves as a whole.
+/// The parts of a group read one table, and have the same place among the guards.
+pub(crate) fn group_conditions(plan: &mut LogicalPlan) {
+    let LogicalPlan::Filter(filter) = plan else {
+        return;
+    };
+    let parts = split_conjunction(&filter.predicate);
+    if parts.len() <= 2 * SHORT_LINKS_MAX {
+        return;
+    }
+    let mut visible = Vec::new();
+    let mut groups = BTreeMap::<_, Vec<Expr>>::new();
+    for (at, part) in parts.into_iter().enumerate() {
+        let tables = part.column_refs().into_iter().map(|it| &it.relation);
+        let tables = BTreeSet::from_iter(tables);
+        if at < SHORT_LINKS_MAX || tables.len() != 1 || is_fixed_in_place(part) {
+            visible.push(part.clone());
+        } else {
+            let key = (risk(part, filter.input.schema()), tables);
+            groups.entry(key).or_default().push(part.clone());
+        }
+    }
+    let hide = |parts: Vec<Expr>| match parts.len() {
+        1 => balanced(parts, &Expr::and),
+        _ => Some(OPAQUE.call(vec![balanced(parts, &Expr::and)?])),
+    };
+    visible.extend(groups.into_values().filter_map(hide));
+    filter.predicate = balanced(visible, &Expr::and).unwrap_or_default();
+}
+
+pub(crate) fn is_group(expr: &Expr) -> bool {
+    matches!(expr, Expr::ScalarFunction(call) if call.func == *OPAQUE
+        && matches!(&call.args[..], [Expr::BinaryExpr(all)] if all.op == Operator::And))
+}
+
+/// Returns whether a condition is long, or has a cast, arithmetic or a subquery, or a column that the
+/// optimizer has extracted from one.
 fn is_computed(condition: &Expr) -> bool {
+    let mut links = 0;
     let found = condition.exists(|expr| {
         Ok(match expr {
+            Expr::BinaryExpr(binary) if binary.op == Operator::Or => {
+                links += 1;
+                links > SHORT_LINKS_MAX
+            }
             Expr::Cast(_) | Expr::TryCast(_) | Expr::Negative(_) | Expr::ScalarSubquery(_) => true,
             // After `-n = n`, DataFusion would sort by one side and expect the order of the other.
             Expr::BinaryExpr(binary) if binary.op == Operator::Eq => {

@@ -1,6 +1,6 @@
 //! DataFusion's logical optimizer rules, with exceptions and additions.
 
-use crate::{guards, sharing, subqueries};
+use crate::{guards, opaque_filters, sharing, subqueries};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::SessionState;
@@ -181,9 +181,12 @@ fn distinct_sort_keys(
 /// condition without columns below it. It also stays above the joins that guard it, and in its
 /// place within a subquery that has not become a join.
 fn push_down_filter(
-    plan: LogicalPlan,
+    mut plan: LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<LogicalPlan>> {
+    if sharing::is_on(&config.options()) {
+        opaque_filters::group_conditions(&mut plan);
+    }
     let mut below = &plan;
     while let LogicalPlan::Filter(filter) = below {
         below = &filter.input;

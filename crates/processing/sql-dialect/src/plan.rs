@@ -68,6 +68,7 @@ pub async fn plan_statement(
         if is_sharing {
             chains::flatten(sql);
             stubs::hide_nested_cases(sql);
+            stubs::wide::mark(sql);
         }
         stubs::rewrite(sql)?;
     }

@@ -7,6 +7,7 @@
 
 mod provider;
 mod syntax;
+pub(crate) mod wide;
 
 pub(crate) use provider::{Deferred, Provider};
 pub(crate) use syntax::{hide_nested_cases, rewrite};
@@ -305,10 +306,12 @@ impl ExprPlanner for StubPlanner {
     fn plan_binary_op(
         &self,
         expr: RawBinaryExpr,
-        _schema: &DFSchema,
+        schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
-        let stub = unbound_operator(expr.left, &expr.op.to_string(), expr.right);
-        Ok(PlannerResult::Planned(stub))
+        Ok(PlannerResult::Planned(match expr.op.to_string().as_str() {
+            wide::HIDE => wide::hidden(expr.left, schema)?,
+            symbol => unbound_operator(expr.left, symbol, expr.right),
+        }))
     }
 
     fn plan_field_access(

@@ -21,7 +21,7 @@ use datafusion::logical_expr::expr::{Exists, InList, InSubquery, SetComparison, 
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, Filter, LogicalPlan, LogicalPlanBuilder, Operator, Projection,
-    Subquery, ident, lit, when,
+    Subquery, Volatility, ident, lit, when,
 };
 use datafusion::optimizer::decorrelate_predicate_subquery::DecorrelatePredicateSubquery;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
@@ -176,6 +176,15 @@ fn has_expression(node: &LogicalPlan, matches: impl Fn(&Expr) -> bool) -> bool {
 
 fn has_part(expr: &Expr, matches: impl Fn(&Expr) -> bool) -> bool {
     expr.exists(|part| Ok(matches(part))).unwrap_or(true)
+}
+
+/// Returns whether an expression depends on more than its row, so that other passes must see it.
+pub(crate) fn is_fixed_in_place(expr: &Expr) -> bool {
+    has_part(expr, |part| match part {
+        Expr::ScalarFunction(call) => call.func.signature().volatility != Volatility::Immutable,
+        Expr::OuterReferenceColumn(..) | Expr::Placeholder(_) => true,
+        other => subquery_of(other).is_some(),
+    })
 }
 
 pub(crate) const fn subquery_of(expr: &Expr) -> Option<&Subquery> {

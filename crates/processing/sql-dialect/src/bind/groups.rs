@@ -18,6 +18,7 @@ use datafusion::logical_expr::utils::{generate_sort_key, grouping_set_to_exprlis
 use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, LogicalPlan, Projection, Window, cast, lit, when,
 };
+use std::collections::HashMap;
 use std::iter::zip;
 use std::sync::Arc;
 
@@ -277,22 +278,24 @@ fn extract_calls(values: &mut [Value], names: &DFSchema) -> Result<Vec<Expr>> {
         |expr: &Expr| matches!(expr, Expr::AggregateFunction(_) | Expr::WindowFunction(_));
     let names = names.columns();
     let mut calls: Vec<(Expr, Column)> = Vec::new();
-    for (value, name) in zip(&*values, &names) {
-        if is_call(&value.expr) && !calls.iter().any(|(call, _)| *call == value.expr) {
-            calls.push((value.expr.clone(), name.clone()));
+    let mut places = HashMap::new();
+    let mut column = |call: &Expr, name: &Column, is_part: bool| {
+        let at = *places.entry(call.clone()).or_insert(calls.len());
+        if at == calls.len() {
+            let part = is_part.then(|| part_name(name, &at.to_string()));
+            calls.push((call.clone(), part.unwrap_or_else(|| name.clone())));
         }
+        Expr::Column(calls[at].1.clone())
+    };
+    for (value, name) in zip(&*values, &names).filter(|(value, _)| is_call(&value.expr)) {
+        column(&value.expr, name, false);
     }
     for (value, name) in zip(values, &names) {
         let replaced = std::mem::take(&mut value.expr).transform_down(|part| {
             if !is_call(&part) {
                 return Ok(Transformed::no(part));
             }
-            let known = calls.iter().position(|(call, _)| *call == part);
-            let at = known.unwrap_or(calls.len());
-            if known.is_none() {
-                calls.push((part, part_name(name, &at.to_string())));
-            }
-            Ok(Transformed::yes(Expr::Column(calls[at].1.clone())))
+            Ok(Transformed::yes(column(&part, name, true)))
         });
         value.expr = replaced?.data;
     }

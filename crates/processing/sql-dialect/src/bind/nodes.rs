@@ -3,7 +3,7 @@
 use super::expressions::subquery;
 use super::{Binder, Bound, Need, Value, keys, named};
 use crate::statement::unsupported;
-use crate::stubs::Deferred;
+use crate::stubs::{Deferred, wide};
 use crate::types::Type;
 use datafusion::common::{
     JoinConstraint, JoinType, NullEquality, Result, TableReference, internal_datafusion_err,
@@ -124,6 +124,7 @@ impl Binder<'_> {
 
     /// Returns the bound input of a projection, and the projection.
     fn projection(&mut self, projection: Projection) -> Result<(Bound, Bound)> {
+        let projection = wide::reveal(projection)?;
         let input = self.input(projection.input)?;
         let input = self.kept_apart(input)?;
         let values = self.over(&[&input], |binder| binder.exprs(&projection.expr))?;
