@@ -325,7 +325,9 @@ def check_rounds(n):
         until_rows("SELECT twice(max(id)) FROM stock", [2 * n])
         until_rows("""SELECT count(*) FROM "readings$history" WHERE _timestamp >= '1970-01-01T02:00:00Z'""", [4 * n - 2])
     until_equal("compaction", lambda: read("compacted"), ["last"] * (n - 1) + [str(n), "last"])
-    until_view("totals", "SELECT * FROM totals", lambda n: [f"item 1,{2 * n},{10 * n},5,11,2"], n)
+    # Before 0.4, the average of integers was a float.
+    is_exact = STEP == "create" or '"millstream.decimal": [38, 18]' in (FOLDER / "expected.json").read_text()
+    until_view("totals", "SELECT * FROM totals", lambda n: [f"item 1,{2 * n},{10 * n},{5 if is_exact else 5.0},11,2"], n)
     until_view("sessions", "SELECT n FROM sessions", lambda n: [2 * n], n)
     until_view("hours", "SELECT n FROM hours ORDER BY since", lambda n: [2, 3][:n], n)
     until_view("pairs", "SELECT id, earlier FROM pairs ORDER BY 1", lambda n: ["11,", "19,", "21,11", "29,19"][: 2 * n], n)

@@ -215,6 +215,13 @@ async fn prepare(
     let mut plan = Box::pin(whole_plan(survey, steps, &all, &stored.members, compiles)).await?;
     members.extend(refill_markers(&plan));
     plan.check_owners(&project.name, projects, options.adopt);
+    let is_unnamed = stored.environment.is_none() && !stored.members.is_empty();
+    if is_unnamed && !options.adopt && plan.changes().next().is_some() {
+        plan.problems.push(format!(
+            "the project {:?} was applied by a release that did not store its environment: check that --vars fits this cluster, and confirm it once with --adopt",
+            project.name
+        ));
+    }
     plan.problems.extend(problems);
     plan.warnings.extend(warnings);
     let update = ProjectUpdate {
