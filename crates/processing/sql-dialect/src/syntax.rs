@@ -33,8 +33,10 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-/// Maximum length of an operand that is copied for each pattern or test.
-const REPEATED_BYTES_MAX: usize = 4_000;
+/// Maximum length of the operand that `LIKE ANY` copies for each pattern.
+const MATCHED_BYTES_MAX: usize = 4_000;
+/// Maximum length of the row that `IN (SELECT ...)` copies for each of its tests.
+const TESTED_ROW_BYTES_MAX: usize = 1_000;
 
 pub(crate) fn rewrite(tree: &mut (impl Visit + VisitMut), is_sharing: bool) -> Result<(), Error> {
     let columns = column_names(&*tree);
@@ -221,8 +223,10 @@ impl VisitorMut for Rewriter {
 
 /// Refuses a long operand that the passes would copy. Those inside it have been copied already.
 fn check_repeated(expr: &Expr) -> Result<(), Error> {
-    let operand = match expr {
-        Expr::InSubquery { expr, .. } if row_values::fields(expr).is_some() => expr,
+    let (operand, limit) = match expr {
+        Expr::InSubquery { expr, .. } if row_values::fields(expr).is_some() => {
+            (expr, TESTED_ROW_BYTES_MAX)
+        }
         Expr::Like {
             expr, any, pattern, ..
         }
@@ -231,16 +235,16 @@ fn check_repeated(expr: &Expr) -> Result<(), Error> {
         } if *any
             || matches!(&**pattern, Expr::Function(call) if forms::argument_of_all(call).is_some()) =>
         {
-            expr
+            (expr, MATCHED_BYTES_MAX)
         }
         _ => return Ok(()),
     };
     let value = operand.to_string().len();
-    if value <= REPEATED_BYTES_MAX {
+    if value <= limit {
         return Ok(());
     }
     Err(SqlState::TooLarge.error(format!(
-        "the left side of LIKE ANY, LIKE ALL or a row's IN (SELECT ...) expands to {value} bytes, and the limit is {REPEATED_BYTES_MAX}; \
+        "the left side of LIKE ANY, LIKE ALL or a row's IN (SELECT ...) expands to {value} bytes, and the limit is {limit}; \
          select it as a column of a WITH query"
     )))
 }

@@ -3,13 +3,15 @@
 
 use super::{Binder, Value};
 use crate::plan::unbound_expression;
+use crate::sharing::expression::weight;
 use crate::signatures::{Context, SqlBody, can_cast};
 use crate::types::{Type, Written};
 use crate::{SqlState, unsupported};
 use arrow::datatypes::{DataType, Field, Schema};
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, Result, TableReference};
 use datafusion::logical_expr::{Expr, LogicalPlan, when};
+use std::collections::HashMap;
 use std::iter::zip;
 
 /// Maximum number of bodies that are inside each other.
@@ -19,6 +21,8 @@ const PARTS_MAX: usize = 50_000;
 /// Maximum number of bodies that one call binds. A small result can take many, because a body can
 /// ignore an argument, and each volatile argument binds it once more.
 const BODIES_MAX: usize = 2_000;
+/// Maximum weight of an argument that the binder sees within the body.
+const ARGUMENT_WEIGHT_MAX: usize = 16;
 
 impl Binder<'_> {
     /// Binds a call whose arguments fit the signature.
@@ -65,7 +69,25 @@ impl Binder<'_> {
         Ok(value)
     }
 
-    fn body(&self, body: &SqlBody, args: Vec<Value>) -> Result<Value> {
+    /// Large arguments are put in last. Otherwise each shared expression of the body would hide a copy.
+    fn body(&self, body: &SqlBody, mut args: Vec<Value>) -> Result<Value> {
+        let mut large = HashMap::new();
+        for (at, arg) in args.iter_mut().enumerate() {
+            if self.is_sharing() && weight(&arg.expr) > ARGUMENT_WEIGHT_MAX {
+                let name = Column::new_unqualified(format!("{}${at}", body.name));
+                large.insert(name.clone(), std::mem::replace(&mut arg.expr, name.into()));
+            }
+        }
+        let mut value = self.body_over(body, args)?;
+        let complete = value.expr.transform_up(|part| {
+            let arg = part.try_as_col().and_then(|name| large.get(name));
+            Ok(arg.cloned().map_or(Transformed::no(part), Transformed::yes))
+        });
+        value.expr = complete?.data;
+        Ok(value)
+    }
+
+    fn body_over(&self, body: &SqlBody, args: Vec<Value>) -> Result<Value> {
         let field = |(name, _): &(String, Type)| Field::new(name, DataType::Null, true);
         let fields = Schema::new(Vec::from_iter(body.arguments.iter().map(field)));
         let table = TableReference::bare(body.name.rsplit('.').next().unwrap_or_default());

@@ -6,17 +6,17 @@
 use super::{Binder, Bound, Scope, Value};
 use crate::SqlState;
 use crate::opaque_filters::OPAQUE;
-use crate::sharing::expression::{Place, SharedExpression, weight};
+use crate::sharing::expression::{Place, SharedExpression, height, weight};
 use crate::sharing::filters::is_computed;
 use crate::sharing::named::NamedQuery;
 use crate::sharing::queries::for_uses;
 use crate::sharing::rows::Stage;
 use crate::signatures::is_declared;
-use crate::stubs::{CASE, Stub};
+use crate::stubs::{CASE, LABEL, Stub};
 use crate::subqueries::{depth, subquery_of};
 use crate::types::Type;
 use arrow::datatypes::Field;
-use datafusion::common::tree_node::TreeNode;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan, TableSource, Volatility, lit};
 use std::collections::HashMap;
@@ -29,6 +29,10 @@ const GROWTH_MAX: usize = 8;
 const CLOCK_GROWTH_MAX: usize = 128;
 /// Weight for each written node above which an expression that cannot be shared is refused.
 const UNSHARED_GROWTH_MAX: usize = 1_000;
+/// Copies of subqueries above which such an expression is refused.
+const SUBQUERY_COPIES_MAX: usize = 32;
+/// Height above which an expression is shared. DataFusion's work on one grows faster than its height.
+const HEIGHT_MAX: usize = 14;
 /// Weight that any expression may have, because some calls are bound to many nodes.
 const FREE_WEIGHT: usize = 64;
 /// Most projections that the optimizer may merge.
@@ -61,9 +65,12 @@ impl Binder<'_> {
         let value = self.node(expr);
         self.repeats.is_inside = was_inside;
         let mut value = value?;
-        // The optimizer must see each condition of a WHERE.
+        // The optimizer must see each condition of a WHERE, and `as_of` its label.
         let last = Stub::of(expr).and_then(|(stub, args)| stub.chain(args)?.1.pop());
-        if last.is_some_and(|link| link.0 == "AND") || matches!(expr, Expr::Alias(_)) {
+        if last.is_some_and(|link| link.0 == "AND")
+            || symbol == Some(LABEL)
+            || matches!(expr, Expr::Alias(_) | Expr::Column(_))
+        {
             return Ok(value);
         }
         // The number tells a copy of `random()` from another call.
@@ -71,7 +78,11 @@ impl Binder<'_> {
         if was_inside && value.expr.is_volatile_node() && is_built_in() {
             value.expr = OPAQUE.call(vec![value.expr, lit(start as u64)]);
         }
-        let must_share = repeats && value.expr.exists(|part| Ok(must_not_repeat(part)))?;
+        let is_inner = was_inside && symbol.is_some();
+        let must_share = repeats
+            && value
+                .expr
+                .exists(|part| Ok(must_not_repeat(part, is_inner)))?;
         self.bounded(value, start, must_share)
     }
 
@@ -84,7 +95,8 @@ impl Binder<'_> {
         let nodes = self.repeats.nodes.get() - start;
         let found = weight(&value.expr);
         let exceeds = |found: usize, growth: usize| found > growth * nodes + FREE_WEIGHT;
-        if !(is_forced || exceeds(found, GROWTH_MAX)) || value.kind == Type::Unknown {
+        let is_deep = height(&value.expr) > HEIGHT_MAX;
+        if !(is_forced || is_deep || exceeds(found, GROWTH_MAX)) || value.kind == Type::Unknown {
             return Ok(value);
         }
         if !exceeds(found, CLOCK_GROWTH_MAX) && value.expr.exists(|part| Ok(is_clock(part)))? {
@@ -106,9 +118,11 @@ impl Binder<'_> {
         if let Some(call) = SharedExpression::call(&value.expr, GROWTH_MAX * nodes, &place)? {
             value.expr = call;
         }
-        if exceeds(weight(&value.expr), UNSHARED_GROWTH_MAX) {
+        if exceeds(weight(&value.expr), UNSHARED_GROWTH_MAX)
+            || subqueries(&value.expr) > nodes + SUBQUERY_COPIES_MAX
+        {
             return Err(SqlState::TooLarge.error(format!(
-                "nested conditions repeat a subquery or a user's function more than {UNSHARED_GROWTH_MAX} times, which is the limit; \
+                "nested conditions need more than {SUBQUERY_COPIES_MAX} copies of subqueries or {UNSHARED_GROWTH_MAX} copies of an expression, which is the limit; \
                  select the inner conditions as columns of a WITH query"
             )).into());
         }
@@ -174,10 +188,27 @@ impl Binder<'_> {
     }
 }
 
-/// Returns whether the copies of a node can have different values, or multiply those inside it.
-fn must_not_repeat(part: &Expr) -> bool {
-    let nests = |plan: &LogicalPlan| !matches!(depth(plan), Ok(0));
+/// Returns whether the copies of a node can have different values, or would multiply those of a
+/// subquery. `is_inner` is set if the function that copies it is within another that repeats.
+fn must_not_repeat(part: &Expr, is_inner: bool) -> bool {
+    let nests = |plan: &LogicalPlan| is_inner || !matches!(depth(plan), Ok(0));
     part.is_volatile_node() || subquery_of(part).is_some_and(|rows| nests(&rows.subquery))
+}
+
+/// Counts the subqueries that an expression has after all passes.
+fn subqueries(expr: &Expr) -> usize {
+    let mut counts = Vec::new();
+    // The closure returns no errors, so the traversal cannot fail.
+    let _ = expr.apply_children(|child| {
+        counts.push(subqueries(child));
+        Ok(TreeNodeRecursion::Continue)
+    });
+    let copied = match expr {
+        Expr::InSubquery(_) | Expr::SetComparison(_) => counts.len(),
+        Expr::ScalarFunction(call) if call.name() == "coalesce" => counts.len() - 1,
+        _ => 0,
+    };
+    counts.iter().chain(&counts[..copied]).sum::<usize>() + usize::from(subquery_of(expr).is_some())
 }
 
 fn is_clock(part: &Expr) -> bool {

@@ -93,15 +93,12 @@ pub(crate) fn weight(expr: &Expr) -> usize {
     while let Some((part, copies, outer)) = open.pop() {
         let own = SharedExpression::of(part).map_or(1, |shared| shared.weight);
         total = total.saturating_add(copies.saturating_mul(own));
-        let (logic, doubles) = match part {
-            Expr::BinaryExpr(binary) if binary.op.is_logic_operator() => {
-                let continues = outer == Some(binary.op) || outer == Some(Operator::Or);
-                (Some(binary.op), !continues)
-            }
-            Expr::Case(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => (None, true),
-            _ => (None, is_coalesce(part)),
+        let logic = match part {
+            Expr::BinaryExpr(binary) if binary.op.is_logic_operator() => Some(binary.op),
+            _ => None,
         };
-        let copies = copies.saturating_mul(1 + usize::from(doubles));
+        let is_new_chain = logic.is_some() && outer != logic && outer != Some(Operator::Or);
+        let copies = copies.saturating_mul(if is_new_chain { 2 } else { uses(part) });
         // The closure returns no errors, so the traversal cannot fail.
         let _ = part.apply_children(|child| {
             open.push((child, copies, logic));
@@ -111,12 +108,40 @@ pub(crate) fn weight(expr: &Expr) -> usize {
     total
 }
 
-fn parameter(at: usize) -> String {
-    format!("${}", at + 1)
+/// Returns the most nodes on a path through an expression, without its operators.
+pub(crate) fn height(expr: &Expr) -> usize {
+    let mut below = 0;
+    // The closure returns no errors, so the traversal cannot fail.
+    let _ = expr.apply_children(|child| {
+        below = below.max(height(child));
+        Ok(TreeNodeRecursion::Continue)
+    });
+    below + usize::from(!matches!(expr, Expr::BinaryExpr(_)))
 }
 
-fn is_coalesce(expr: &Expr) -> bool {
-    matches!(expr, Expr::ScalarFunction(call) if call.name() == "coalesce")
+/// Returns how often the later passes can use the operands of a node.
+fn uses(expr: &Expr) -> usize {
+    use Operator::{RegexIMatch, RegexMatch, RegexNotIMatch, RegexNotMatch};
+    match expr {
+        Expr::Case(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => 2,
+        // A comparison with the last two becomes a range, and each alternative of a pattern a `LIKE`.
+        Expr::ScalarFunction(call) if matches!(call.name(), "coalesce" | "floor" | "date_part") => {
+            2
+        }
+        Expr::BinaryExpr(binary)
+            if matches!(
+                binary.op,
+                RegexMatch | RegexIMatch | RegexNotMatch | RegexNotIMatch
+            ) =>
+        {
+            3
+        }
+        _ => 1,
+    }
+}
+
+fn parameter(at: usize) -> String {
+    format!("${}", at + 1)
 }
 
 /// Returns an expression over parameters, and the arguments for those.
@@ -164,7 +189,7 @@ fn always_computes(expr: &Expr, part: &Expr) -> bool {
         _ if expr == part => return true,
         Expr::Case(case) => case.expr.as_ref().unwrap_or(&case.when_then_expr[0].0),
         Expr::BinaryExpr(binary) if binary.op.is_logic_operator() => &binary.left,
-        Expr::ScalarFunction(call) if is_coalesce(expr) => &call.args[0],
+        Expr::ScalarFunction(call) if call.name() == "coalesce" => &call.args[0],
         _ => {
             let mut is_found = false;
             // The closure returns no errors, so the traversal cannot fail.

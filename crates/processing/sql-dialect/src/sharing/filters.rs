@@ -6,7 +6,7 @@ use crate::guards::{can_fail, needs_guard};
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
-use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
+use datafusion::logical_expr::{Expr, Filter, LogicalPlan, SubqueryAlias};
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
 use std::collections::BTreeSet;
@@ -29,11 +29,7 @@ pub(crate) fn push_down(
         parts.splice(..0, split_conjunction(&filter.predicate));
         input = &filter.input;
     }
-    let exprs = match input {
-        LogicalPlan::Projection(projection) => &projection.expr[..],
-        LogicalPlan::Aggregate(aggregate) => &aggregate.group_expr[..],
-        _ => &[],
-    };
+    let exprs = computed(input);
     let rule = PushDownFilter::new();
     if !exprs.iter().any(is_computed) {
         return rule.rewrite(plan, config);
@@ -81,28 +77,39 @@ fn computations(condition: &Expr, mut plan: &LogicalPlan) -> Option<usize> {
     let mut read = positions([condition], plan.schema());
     let mut count = 0;
     loop {
-        plan = match plan {
-            LogicalPlan::Filter(filter) => &filter.input,
-            LogicalPlan::SubqueryAlias(alias) => &alias.input,
-            LogicalPlan::Projection(projection) => {
-                let schema = projection.input.schema();
-                let own = || read.iter().map(|at| &projection.expr[*at]);
-                let below = positions(own(), schema);
-                let is_guarded = |(at, other): (usize, &Expr)| {
-                    !read.contains(&at)
-                        && can_fail(other, schema)
-                        && (needs_guard(other, schema)
-                            || !positions([other], schema).is_disjoint(&below))
-                };
-                if projection.expr.iter().enumerate().any(is_guarded) {
-                    return None;
-                }
-                count += usize::from(own().any(is_computed));
-                read = below;
-                &projection.input
+        let exprs = computed(plan);
+        let input = match plan {
+            LogicalPlan::Filter(Filter { input, .. })
+            | LogicalPlan::SubqueryAlias(SubqueryAlias { input, .. }) => {
+                plan = input;
+                continue;
             }
+            _ if read.last().is_some_and(|at| *at < exprs.len()) => plan.inputs()[0],
             _ => return Some(count),
         };
+        let schema = input.schema();
+        let own = || read.iter().map(|at| &exprs[*at]);
+        let below = positions(own(), schema);
+        let is_guarded = |(at, other): (usize, &Expr)| {
+            !read.contains(&at)
+                && can_fail(other, schema)
+                && (needs_guard(other, schema) || !positions([other], schema).is_disjoint(&below))
+        };
+        if exprs.iter().enumerate().any(is_guarded) {
+            return None;
+        }
+        count += usize::from(own().any(is_computed));
+        read = below;
+        plan = input;
+    }
+}
+
+/// Returns the expressions of the first columns of a node, below which a condition on those can move.
+fn computed(plan: &LogicalPlan) -> &[Expr] {
+    match plan {
+        LogicalPlan::Projection(projection) => &projection.expr,
+        LogicalPlan::Aggregate(aggregate) => &aggregate.group_expr,
+        _ => &[],
     }
 }
 

@@ -100,7 +100,7 @@ impl SharedRows {
         let mut rows = LogicalPlanBuilder::scan(name, provider_as_source(table), None)?.build()?;
         if let LogicalPlan::TableScan(scan) = &mut rows {
             // A view accepts a scalar subquery only if it is known to have one row.
-            scan.fetch = rows_max.filter(|rows| *rows == 1);
+            scan.fetch = rows_max.filter(|rows| *rows <= 1).map(|_| 1);
         }
         let exprs = named(columns(rows.schema()), &names);
         project(rows, exprs)

@@ -9,7 +9,7 @@ use crate::sharing::named::{DEFINITION, REPETITION};
 use crate::statement::unsupported;
 use crate::walk::walk_expressions;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator as Op, Expr, Ident, Query, SetExpr, TableFactor, UnaryOperator, Value,
+    BinaryOperator as Op, Expr, Ident, Query, SetExpr, TableFactor, UnaryOperator, Value, Visit,
 };
 use datafusion::sql::sqlparser::parser::Parser;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -70,7 +70,9 @@ pub(super) fn rewrite(expr: &Expr, is_sharing: bool) -> Result<Option<Expr>, Err
 pub(super) fn rewrite_condition(condition: &mut Expr, is_sharing: bool) {
     let mut parts = vec![condition];
     while let Some(part) = parts.pop() {
-        if let Some([found, is_unknown]) = membership(part, is_sharing) {
+        // Such a row waits for the check of its expanded length.
+        let waits = is_sharing && matches!(part, Expr::InSubquery { expr, .. } if has_test(expr));
+        if !waits && let Some([found, is_unknown]) = membership(part, is_sharing) {
             *part = nested(match part {
                 Expr::InSubquery { negated: false, .. } => found,
                 _ => binary(not(found), &Op::And, not(is_unknown)),
@@ -102,11 +104,7 @@ fn membership(test: &Expr, is_sharing: bool) -> Option<[Expr; 2]> {
     let mut rows = subquery.clone();
     repeated::rewrite_subquery(&mut rows);
     // A subquery with another one inside it is written once, so that the copies do not multiply.
-    let is_subquery = |part: &Expr| match part {
-        Expr::InSubquery { .. } | Expr::Exists { .. } => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    };
-    let is_nested = is_sharing && walk_expressions(&rows, is_subquery).is_break();
+    let is_nested = is_sharing && has_test(&rows);
     let key = is_nested.then(|| BuildHasherDefault::<DefaultHasher>::new().hash_one(&rows));
     let select = |item: &str, condition: Expr, prefix: &str| -> Option<Box<Query>> {
         let alias = key.map_or("__rows".to_owned(), |key| format!("{prefix}{key}"));
@@ -143,6 +141,14 @@ fn membership(test: &Expr, is_sharing: bool) -> Option<[Expr; 2]> {
         exists(select("1", is_equal, DEFINITION)?),
         binary(in_other, &Op::Or, in_own),
     ])
+}
+
+fn has_test(tree: &impl Visit) -> bool {
+    let found = walk_expressions(tree, |part| match part {
+        Expr::InSubquery { .. } | Expr::Exists { .. } => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    });
+    found.is_break()
 }
 
 pub(super) fn fields(row: &Expr) -> Option<Vec<&Expr>> {

@@ -4,7 +4,7 @@ use crate::harness::json;
 use crate::upgrade::catalog::Catalog;
 use millstream_sql::{Error, Meaning, Request};
 
-const SHAPES: &str = include_str!("plan_sizes.txt");
+const SHAPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/sql/plan_sizes.txt");
 const DEFINITIONS: [&str; 3] = [
     "CREATE TABLE t (id bigint, n bigint, m bigint, s text, b boolean, a bigint[], j jsonb, \
      ts timestamptz, d numeric(20, 2), f float8, v interval)",
@@ -20,13 +20,13 @@ const DEEP_VIEWS: usize = 7;
 const TOLERANCE: f64 = 2.0;
 
 #[derive(Clone, Copy)]
-struct Shape {
-    kind: &'static str,
-    first: &'static str,
-    step: &'static str,
+struct Shape<'a> {
+    kind: &'a str,
+    first: &'a str,
+    step: &'a str,
 }
 
-impl Shape {
+impl Shape<'_> {
     fn level(self, number: usize, below: &str) -> String {
         let step = self.step.replace('#', &number.to_string());
         step.replace('$', below)
@@ -142,9 +142,10 @@ async fn check(target: char) {
     for sql in DEFINITIONS {
         catalog.declare(sql).await.unwrap();
     }
+    let shapes = std::fs::read_to_string(SHAPES).unwrap();
     let mut kind = "";
     let mut faults = Vec::new();
-    for line in SHAPES
+    for line in shapes
         .lines()
         .filter(|it| !it.is_empty() && !it.starts_with('#'))
     {
