@@ -69,7 +69,7 @@ def values():
     wait(*sources, "holds")
     for name in ["skips", "letters", "excludes", "holds"]:
         equal(notes(name, "docs"), ["kept", "n1", "n3", "n4", "n6"])
-    envelopes = [it for it in parsed(run(f"topic consume envelopes.{SCHEMA}.docs")) if it]
+    envelopes = parsed(run(f"topic consume envelopes.{SCHEMA}.docs").replace("\n\n", "\n"))
     equal([it["op"] for it in envelopes], list("rrccud"))
     equal(envelopes[4]["after"], {"total": 2, "c0": "eHh4", "note": "kept"})
 
