@@ -26,9 +26,9 @@ use std::time::Duration;
 const BATCH_BYTES: usize = 1 << 20;
 /// Minimum interval between batches that are not full. A single change does not wait.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
-/// Time for each table of the source during which a batch takes further chunks. Each batch costs a
-/// position of all tables, so a batch for each chunk would cost the square of their number.
-const CHUNKS_TIME_PER_TABLE: Duration = Duration::from_millis(2);
+/// Number of the source's tables for which a batch takes one more chunk. Each batch costs a position
+/// of all tables, so a batch for each chunk would cost the square of their number.
+const TABLES_PER_CHUNK: usize = 4;
 /// Minimum interval between two checks of the catalog.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum ratio of that interval to the duration of a check, which limits the database's load.
@@ -215,25 +215,23 @@ impl<D: Database> Session<D> {
         }
         self.start_repairs();
         self.advance_barrier().await?;
-        // Reading a topic commits the earlier batches, which must not split a transaction.
-        let tables = if self.changes == 0 {
-            self.captures.len()
-        } else {
-            0
-        };
-        let chunks_end =
-            (self.next_check).min(self.elapsed() + CHUNKS_TIME_PER_TABLE * tables as u32);
         if self.snapshots.may_serve_check() && self.serve_check().await?.is_break() {
             return Ok(self.take_batch());
         }
-        loop {
+        // Reading a topic commits the earlier batches, which must not split a transaction.
+        let further = match self.changes {
+            0 => self.captures.len() / TABLES_PER_CHUNK,
+            _ => 0,
+        };
+        for left in (0..=further).rev() {
             if self.advance_snapshots().await?.is_continue() {
-                self.follow_log(chunks_end).await?;
+                self.follow_log(left > 0).await?;
             }
-            if self.elapsed() >= chunks_end.min(self.next_check) || !self.takes_another_chunk() {
-                return Ok(self.take_batch());
+            if left == 0 || self.elapsed() >= self.next_check || !self.takes_another_chunk() {
+                break;
             }
         }
+        Ok(self.take_batch())
     }
 
     /// Passes a barrier once the returned batches have all rows before it, and marks the next one.
@@ -260,14 +258,14 @@ impl<D: Database> Session<D> {
     }
 
     /// Applies events until the batch is full, the log has no more, or other work is due.
-    /// Changes wait until `chunks_end` for the marker of a chunk.
-    async fn follow_log(&mut self, chunks_end: Duration) -> Result<(), OperatorError> {
+    /// If the batch `has_room` for more chunks, its changes wait for the marker of the pending one.
+    async fn follow_log(&mut self, has_room: bool) -> Result<(), OperatorError> {
         let deadline = self.next_check.min(self.next_chunk());
         // In a backlog every full batch ends inside a transaction, where the task cannot commit.
         let began_inside = self.changes > 0;
         while self.batch_bytes < BATCH_BYTES && !(began_inside && self.changes == 0) {
             let until = match (self.batch_bytes, self.changes) {
-                (1.., 0) if self.snapshots.awaits_marker() => self.next_batch.max(chunks_end),
+                (1.., 0) if has_room && self.snapshots.awaits_marker() => deadline,
                 (1.., 0) => self.next_batch,
                 _ => deadline,
             };
