@@ -5,6 +5,7 @@ mod archives;
 mod buckets;
 mod check;
 mod checks_on_produce;
+mod earlier_views;
 mod kills;
 mod level_of_connectors;
 mod offsets_table;

@@ -13,7 +13,7 @@ use std::time::Duration;
 const WAIT: Duration = Duration::from_secs(60);
 const VIEW: &str = "CREATE MATERIALIZED VIEW lowest AS SELECT k, min(n) AS m FROM t GROUP BY k";
 
-struct Checked {
+pub struct Checked {
     code: i32,
     levels: Value,
     objects: Vec<Value>,
@@ -21,7 +21,7 @@ struct Checked {
 }
 
 impl Checked {
-    fn verdict(&self, name: &str) -> [&str; 2] {
+    pub fn verdict(&self, name: &str) -> [&str; 2] {
         let object = self.objects.iter().find(|one| one["name"] == name);
         let object = object.unwrap_or_else(|| panic!("no {name}: {}", self.error));
         ["verdict", "reason"].map(|field| object[field].as_str().unwrap())
@@ -44,7 +44,7 @@ fn run(folder: &Path, source: &str) -> Checked {
 }
 
 /// Runs the command in `folder`, which must stay as it is.
-fn check(folder: &Path, source: &str) -> Checked {
+pub fn check(folder: &Path, source: &str) -> Checked {
     let before = contents(folder);
     let checked = run(folder, source);
     let after = contents(folder);
@@ -113,7 +113,11 @@ fn node_with_view() -> Node {
 
 /// Replaces text in the stored specs, as if another version planned them differently.
 fn replace_in_metadata(node: &Node, old: &str, new: &str) {
-    for entry in fs::read_dir(node.data().join("metadata")).unwrap() {
+    replace_in_folder(&node.data(), old, new);
+}
+
+pub fn replace_in_folder(data: &Path, old: &str, new: &str) {
+    for entry in fs::read_dir(data.join("metadata")).unwrap() {
         let path = entry.unwrap().path();
         let mut bytes = fs::read(&path).unwrap();
         let places = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(old.as_bytes()));

@@ -7,6 +7,7 @@ use serde_json::json;
 
 const ROWS: &str = "(SELECT n, ARRAY[1, 2, 3] AS a, timestamp '2026-01-01' AS came, timestamp '2026-01-02 03:00' AS went
     FROM (VALUES (1), (2), (2)) t(n)) rows";
+const REFUSALS: [&str; 2] = ["can have another answer than in", "\" does not exist"];
 const SPANS: &str = "SELECT * FROM (VALUES (interval '1 day'), (interval '24 hours')) t(span)";
 
 /// Returns the lowest text in the column `v` of a plain view with this meaning, or else `stops`.
@@ -20,8 +21,7 @@ async fn answer(catalog: &Catalog, query: &str, meaning: Meaning) -> String {
             let rows = crate::harness::json(&batches[0]);
             rows[0]["v"].as_str().unwrap_or("NULL").to_owned()
         }
-        Err(error) if error.to_string().contains(r#""old" has stopped"#) => {
-            println!("{error}");
+        Err(error) if REFUSALS.iter().any(|it| error.to_string().contains(it)) => {
             "stops".to_owned()
         }
         Err(error) => error.to_string(),
