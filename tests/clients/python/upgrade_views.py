@@ -9,7 +9,7 @@ def until_view(name, query, old, new):
 
 def changed_views():
     rows("INSERT INTO sales SELECT * FROM sales")
-    for name, value in [("joined", "Oslo"), ("times", "2026-01-01 10:00:00+00"), ("prices", "1.5"), ("unchanged", "Oslo")]:
+    for name, value in [("joined", "Oslo"), ("times", "2026-01-01 10:00:00+00"), ("prices", "1.5000000000"), ("unchanged", "Oslo")]:
         until_view(name, f"SELECT n FROM {name}", [1], [2])
         if name not in STOPPING:
             until_rows(f"SELECT v FROM {name}", [value])
@@ -17,9 +17,11 @@ def changed_views():
 
 def original_forms():
     insert = (FOLDER / "views.sql").read_text().splitlines()[1].replace(", 1,", ", 2,").rstrip(";")
-    rows(f"{insert} ON CONFLICT (at) DO UPDATE SET ratio = excluded.ratio")
-    until_rows("SELECT ratio::int, encode(raws[1], 'hex') FROM t", ["2,ff00"])
+    rows(f"{insert} ON CONFLICT (at) DO UPDATE SET ratio = excluded.ratio, raws = excluded.raws")
+    until_rows("SELECT ratio::int, raws[1] FROM t", ["2,ff00"])
     until_view("v", "SELECT ratio::int FROM v WHERE at = '2026-01-01 10:00:00.5'", [1], [2])
+    # A key in another spelling would be deleted, and its row written again.
+    until_rows('SELECT ratio::int FROM "v$changes" ORDER BY _offset', [1, 2])
     until_view("s", "SELECT ratio::int, encode(raw, 'hex') FROM s ORDER BY 1", ["1,ff00"], ["1,ff00", "2,ff00"])
     rows("INSERT INTO p (price) VALUES ('20')")
     until_view("counted", "SELECT n FROM counted", [2], [3])

@@ -9,6 +9,10 @@ use serde_json::{Value, json};
 /// Format of the data folder of 0.4, and of the metadata files of all later releases.
 pub const FORMAT_OF_0_4: u32 = 4;
 
+/// Keyword in the schema of a table of 0.2 or earlier, whose keys have times with 3 or 6 places. With
+/// today's spelling, a row would get a second key.
+pub const PADDED_KEYS: &str = "millstream.paddedKeys";
+
 /// Returns the format of the records in a checkpoint of a bucket with this format.
 #[must_use]
 pub const fn format_in_bucket(bucket_format: u32) -> u32 {
@@ -36,12 +40,28 @@ pub fn convert(format: u32, records: &mut Value) {
             }
             *level = LEVEL_OF_0_4.into();
         }
+        if let Some(Value::String(text)) = record.pointer_mut("/schema.1/text")
+            && format < 3
+            && has_time_in_key(text)
+        {
+            *text = text.replacen('{', &format!("{{\"{PADDED_KEYS}\":true,"), 1);
+        }
         let kind = record["deployment.1"]["kind"].as_str().map(str::to_owned);
         if let Some((kind, stored)) = kind.zip(record.pointer_mut("/deployment.1/value")) {
             crate::spec::for_each(stored, |spec| convert_spec(format, &kind, spec));
         }
         records.push(record);
     }
+}
+
+fn has_time_in_key(schema: &str) -> bool {
+    let schema: Value = serde_json::from_str(schema).unwrap_or_default();
+    let key = schema["millstream.primaryKey"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    let mut columns = key.filter_map(|name| schema["properties"].get(name.as_str()?));
+    columns.any(|column| column.to_string().contains("time"))
 }
 
 fn convert_spec(format: u32, kind: &str, spec: &mut Value) {
@@ -111,6 +131,25 @@ mod tests {
         }
         assert_eq!(converted(1, json!([{"home.1": {"broker": 2}}])), json!([]));
         assert_eq!([1, 2, 3, 4, 5, 9].map(format_in_bucket), [1, 2, 3, 3, 4, 4]);
+    }
+
+    #[test]
+    fn only_a_table_of_0_2_with_a_time_in_its_key_gets_a_keyword() {
+        for (format, key, is_padded) in [
+            (1, "at", true),
+            (2, "at", true),
+            (2, "n", false),
+            (3, "at", false),
+        ] {
+            let properties = json!({"at": {"format": "date-time"}, "n": {"type": "integer"}});
+            let mut schema = json!({"millstream.primaryKey": [key], "properties": properties});
+            let records = converted(format, json!([{"schema.1": {"text": schema.to_string()}}]));
+            let text = records[0]["schema.1"]["text"].as_str().unwrap();
+            if is_padded {
+                schema[PADDED_KEYS] = true.into();
+            }
+            assert_eq!(serde_json::from_str::<Value>(text).unwrap(), schema);
+        }
     }
 
     #[test]

@@ -23,7 +23,6 @@ use datafusion::physical_plan::EmptyRecordBatchStream;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
 use millstream_sql_dialect::{Planned, check_distinct, name_columns, parse_query};
-use millstream_types::ErrorKind;
 use millstream_upgrade::Meaning;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -110,19 +109,8 @@ impl Planner {
             .transpose()?;
         let mut state = inner.state()?;
         self.context.semantics.with(meaning).configure(&mut state);
-        let planning = async {
-            name_columns(&state, &mut statement).await?;
-            self.context.plan(&state, statement, Purpose::Read).await
-        };
-        let plan = match planning.await {
-            Err(error) if meaning < Meaning::FIRST => match self.context.explain(error) {
-                error if error.kind() == ErrorKind::Invalid => {
-                    return invalid(&format!("has stopped: {error}"));
-                }
-                other => return Err(other.into()),
-            },
-            planned => planned?,
-        };
+        name_columns(&state, &mut statement).await?;
+        let plan = self.context.plan(&state, statement, Purpose::Read).await?;
         check_distinct(plan.schema().fields().iter().map(|field| field.name()))?;
         (self.planned_views.lock()).extend(key.map(|key| (key, plan.clone())));
         Ok(plan)

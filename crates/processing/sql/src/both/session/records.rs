@@ -18,7 +18,7 @@ use millstream_record::Columns;
 use millstream_schema::layout::{
     KEY, Layout, METADATA, OFFSET, PARTITION, Part, TIMESTAMP, TYPED_KEY, VALUE,
 };
-use millstream_schema::primary_key::primary_key;
+use millstream_schema::primary_key::{keyword, primary_key};
 use millstream_schema::rows::record_bytes;
 use millstream_schema::{
     Comparison, Encoder, FREE_NUMERIC, FieldShape, IdHeader, JSON_NULL, JSON_TEXT, JsonForm,
@@ -30,6 +30,7 @@ use millstream_sql_dialect::{
     text_array, time_text, unsupported, uuid_key, wall_clock_text,
 };
 use millstream_types::TimestampMs;
+use millstream_upgrade::metadata::PADDED_KEYS;
 use serde_json::Value;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -93,6 +94,8 @@ pub struct RecordWriter {
     /// Set if the rows have a `_timestamp` that is not just part of a copied `*`.
     names_timestamp: bool,
     key_partitions: Option<i32>,
+    /// Set if the table's schema has [`PADDED_KEYS`].
+    has_padded_keys: bool,
     time_zone: Option<String>,
 }
 
@@ -158,6 +161,7 @@ impl RecordWriter {
             names_key: insert.columns.iter().any(|column| column == KEY),
             names_timestamp: !insert.columns.is_empty() || rows.index_of(OFFSET).is_err(),
             key_partitions: key_partitions(&insert.topic, schemas),
+            has_padded_keys: keyword(&insert.topic, PADDED_KEYS, schemas).is_some(),
             time_zone: None,
         })
     }
@@ -364,6 +368,11 @@ impl RecordWriter {
         column: &ArrayRef,
         target: &FieldRef,
     ) -> Result<StringArray, String> {
+        // 0.1 declared an array of bytes as one of texts with hexadecimal digits.
+        let is_hex = Comparison::of(target) == Some(Comparison::Opaque) && !has_bytes(target);
+        if is_hex && has_bytes(source) && source.data_type().is_nested() {
+            return json_of_results(source, column);
+        }
         if let DataType::List(item) = target.data_type()
             && !item.data_type().is_nested()
             && !item.metadata().contains_key(JSON_TEXT)
@@ -438,6 +447,9 @@ impl RecordWriter {
             // A JSON number would be read as a float.
             DataType::Decimal128(..) if self.binary_id.is_some() => {
                 json(target, &cast(column, &DataType::Utf8)?)
+            }
+            _ if self.has_padded_keys && self.primary_key.contains(target.name()) => {
+                json_of_results(target, column)
             }
             _ => json(target, column),
         }
@@ -699,6 +711,11 @@ fn checked_json(texts: StringArray) -> Result<StringArray, String> {
 
 fn json(field: &FieldRef, column: &ArrayRef) -> Result<StringArray, String> {
     let texts = Encoder::for_records().texts(field, column.as_ref());
+    texts.map_err(|error| error.to_string())
+}
+
+fn json_of_results(field: &FieldRef, column: &ArrayRef) -> Result<StringArray, String> {
+    let texts = Encoder::for_results().texts(field, column.as_ref());
     texts.map_err(|error| error.to_string())
 }
 

@@ -42,7 +42,7 @@ impl RowEncoder {
     }
 
     pub(crate) fn encode(self, rows: &RecordBatch) -> Result<BinaryColumn, Error> {
-        let rows = to_stored_types(rows).map_err(encoding_error)?;
+        let rows = to_stored_types(rows, self.meaning).map_err(encoding_error)?;
         let mut values = BinaryColumn::new();
         let encoded = match self.avro_id {
             None => json_encoder(self.meaning).encode(&rows, &mut values),
@@ -97,7 +97,9 @@ pub(crate) fn schema_text(
     name: &str,
     rows: &RecordBatch,
 ) -> Result<String, Error> {
-    let schema = to_stored_types(rows).map_err(encoding_error)?.schema();
+    let schema = to_stored_types(rows, Meaning::FIRST)
+        .map_err(encoding_error)?
+        .schema();
     match format {
         RecordFormat::Json => RowEncoder::JSON
             .encode(rows)
@@ -142,15 +144,15 @@ pub(crate) fn key_rows(key: &Key, changes: &Changes) -> Result<Option<RecordBatc
     rows.map(Some).map_err(encoding_error)
 }
 
-/// Casts columns to the types that a reader of the topic gets.
-fn to_stored_types(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+/// Casts columns to the types that a reader of the topic gets. 0.1 wrote all timestamps with a zone.
+fn to_stored_types(rows: &RecordBatch, meaning: Meaning) -> Result<RecordBatch, ArrowError> {
     let mut fields = Vec::new();
     let mut columns = Vec::new();
     for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
         let data_type = match field.data_type() {
             DataType::Timestamp(unit, zone) => DataType::Timestamp(
                 (*unit).max(TimeUnit::Millisecond),
-                zone.as_ref().map(|_| UTC.into()),
+                (zone.is_some() || meaning <= Meaning::OF_0_1).then(|| UTC.into()),
             ),
             DataType::Utf8View | DataType::LargeUtf8 => DataType::Utf8,
             integer if integer.is_integer() => DataType::Int64,

@@ -166,9 +166,11 @@ pub(crate) async fn spec(
     if context.semantics.meaning >= Meaning::TABLES {
         input_key::check_alias(&spec, &plan, context.schemas.as_ref())?;
     }
-    // A repeated statement gets today's schema, and would write its bytes in hexadecimal digits.
-    if context.semantics.meaning <= Meaning::OF_0_1 && spec.schema.contains("contentEncoding") {
-        return Err(may_differ("a column of bytes", context.semantics.meaning));
+    // A repeated statement gets today's schema, which does not describe the spelling of 0.1.
+    let meaning = context.semantics.meaning;
+    let mut words = ["contentEncoding", "date-time-local"].iter();
+    if meaning <= Meaning::OF_0_1 && words.any(|word| spec.schema.contains(word)) {
+        return Err(may_differ("a column of bytes or local timestamps", meaning));
     }
     if context.bindings.sampled_types.lock().are_in(plan.schema()) {
         spec.schema = keyword::sampled(&spec.schema);
