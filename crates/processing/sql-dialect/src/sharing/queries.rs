@@ -14,7 +14,9 @@ use std::sync::Arc;
 const REPEATS_MAX: usize = 2;
 /// A query is not copied either if that adds more operators.
 const ADDED_OPERATORS_MAX: usize = 500;
-/// Maximum number of operators in a query that must be copied.
+/// Maximum number of operators in a query that reads outer columns, and so must be copied.
+const CORRELATED_OPERATORS_MAX: usize = 500;
+/// Maximum number of operators in all copies of the shared queries of a plan.
 const COPIED_OPERATORS_MAX: usize = 2_000;
 
 /// Returns the plan to put in each of `uses` places: itself, or a scan of its shared rows.
@@ -49,7 +51,7 @@ pub(crate) fn is_large(plan: &LogicalPlan, uses: usize) -> bool {
 
 /// Refuses a query that cannot be shared, and whose copies have multiplied.
 pub(crate) fn check_copies(plan: &LogicalPlan) -> Result<()> {
-    count_copied(plan, &mut 0)
+    count_copied(plan, &mut 0, CORRELATED_OPERATORS_MAX)
 }
 
 /// Returns the columns that a plan and its subqueries read from outer queries. It can name more.
@@ -158,7 +160,7 @@ pub fn copy_shared(plan: LogicalPlan) -> Result<LogicalPlan> {
         let Some(rows) = SharedRows::of(&node).filter(|rows| !rows.varies()) else {
             return Ok(Transformed::no(node));
         };
-        count_copied(rows.plan(), &mut operators)?;
+        count_copied(rows.plan(), &mut operators, COPIED_OPERATORS_MAX)?;
         Ok(Transformed::yes(rows.plan().clone()))
     });
     Ok(copied?.data)
@@ -188,16 +190,16 @@ const fn stop_if(is_done: bool) -> TreeNodeRecursion {
     }
 }
 
-fn count_copied(plan: &LogicalPlan, operators: &mut usize) -> Result<()> {
+fn count_copied(plan: &LogicalPlan, operators: &mut usize, limit: usize) -> Result<()> {
     plan.apply_with_subqueries(|_| {
         *operators += 1;
-        Ok(stop_if(*operators > COPIED_OPERATORS_MAX))
+        Ok(stop_if(*operators > limit))
     })?;
-    if *operators <= COPIED_OPERATORS_MAX {
+    if *operators <= limit {
         return Ok(());
     }
     Err(SqlState::TooLarge.error(format!(
-        "the copies of nested subqueries or WITH queries have more than {COPIED_OPERATORS_MAX} operators, which is the limit; \
+        "the copies of nested subqueries or WITH queries have more than {limit} operators, which is the limit; \
          write a subquery that uses outer columns as a join, or store an inner query as a table or a materialized view"
     )).into())
 }
