@@ -415,6 +415,9 @@ def assert_within(old, new, path):
         # Later releases export more kinds, and the references to them, in any order.
         names = lambda one: {field: dict.fromkeys(one[field]) for field in ["reads", "writes"]}
         old, new = [{f"{one['kind']}/{one['name']}": one | names(one) for one in side} for side in [old, new]]
+    if path == "/v1/export.objects.queue/jobs.owns" and not old:
+        # Since 0.3, a queue on an existing topic has one of its own for returned messages.
+        old = ["topic/queue.jobs.returned"]
     if isinstance(old, dict):
         for name, value in old.items():
             assert name in new, f"{path} lacks {name}"
