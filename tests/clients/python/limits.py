@@ -16,6 +16,7 @@ import time
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import psycopg
 import requests
 from command_line import KAFKA, URL, equal, eventually, parsed, run, sql
 
@@ -405,6 +406,76 @@ def pattern():
 @case("Statement", "1 MiB", r"\b1048576\b")
 def statement():
     return fails("sql", stdin=f"SELECT '{'x' * MIB}'")
+
+
+@case("Words, symbols and spaces of a statement", "400,000", r"\b400000\b")
+def tokens():
+    return fails("sql", stdin=f"SELECT 1 IN (1{',1' * 200_000})")
+
+
+@case("Nesting of expressions and subqueries", "150 levels", r"\b150\b")
+def nesting():
+    return fails("sql", stdin=f"SELECT {'(' * 50_000}1{')' * 50_000}")
+
+
+CHAIN = "Chain of operators, such as `a + b + …`"
+
+
+@case(CHAIN, "10,000 operators", r"chain of operators.*\b10000\b")
+def chain_of_sums():
+    return fails("sql", stdin=f"SELECT 1{'+1' * 50_000}")
+
+
+@case(CHAIN, "10,000 operators", r"chain of operators.*\b10000\b")
+def chain_of_casts():
+    return fails("sql", stdin=f"SELECT 1{'::int' * 50_000}")
+
+
+@case(CHAIN, "10,000 operators", r"chain of operators.*\b10000\b")
+def chain_in_a_view():
+    return fails("sql", stdin=f"CREATE MATERIALIZED VIEW long AS SELECT _offset{'+1' * 50_000} AS n FROM probe")
+
+
+@case("Path in JSON", "200 steps", r"JSON path.*\b200\b")
+def json_path():
+    return fails("sql", stdin=f"SELECT '1'::jsonb #> '{{a{',a' * 200}}}'")
+
+
+@case("Nesting of the types of a result", "128 levels", r"depth of types.*\b128\b")
+def result_depth():
+    steps = "".join(f", s{n + 1} AS (SELECT struct(a) AS a FROM s{n})" for n in range(130))
+    return fails("sql", stdin=f"WITH s0 AS (SELECT 1 AS a){steps} SELECT * FROM s130")
+
+
+@case("Message of PostgreSQL's protocol, such as all parameters of a statement", "4 MiB", r"^54000: .*parameters.*\b4194304\b")
+def parameter():
+    with psycopg.connect(f"postgresql://app@{NODE['postgres']}/millstream", autocommit=True) as session:
+        try:
+            session.execute("SELECT length(%s)", ["x" * 50 * MIB])
+        except psycopg.Error as error:
+            equal(session.execute("SELECT length(%s)", ["x" * 3 * MIB]).fetchall(), [(3 * MIB,)])
+            return f"{error.sqlstate}: {error}"
+    raise AssertionError("the parameter was accepted")
+
+
+def collected(name, call):
+    def attempt():
+        return fails("sql", stdin=f"SELECT {call} IS NULL FROM (SELECT repeat('x', 100) || i AS s, i FROM generate_series(1, 1000000000) AS g(i)) AS t")
+
+    attempt.__name__ = f"collected_{name}"
+    row = "Values of one group in `array_agg`, `string_agg`, `jsonb_agg` or a percentile"
+    case(row, "64 MiB", r"\b67108864 bytes.*sql\.memory\.bytes")(attempt)
+
+
+collected("array", "array_agg(s)")
+collected("sorted_array", "array_agg(s ORDER BY i DESC)")
+collected("text", "string_agg(s, ',')")
+collected("percentile", "percentile_disc(0.5) WITHIN GROUP (ORDER BY s)")
+
+
+@case("Row of a result", "an eighth", r"\b8388608\b")
+def result_row():
+    return fails("sql", stdin="SELECT array_agg(repeat('x', 1000) || i) FROM generate_series(1, 10000) AS g(i)")
 
 
 def listed():

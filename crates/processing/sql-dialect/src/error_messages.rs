@@ -256,7 +256,10 @@ pub(crate) fn syntax_error(error: &DataFusionError) -> Error {
         });
     if inner.starts_with("RecursionLimitExceeded") {
         return Error::Syntax {
-            reason: "it is nested too deeply; simplify it or split it".to_owned(),
+            reason: format!(
+                "it is nested too deeply for the limit of {} levels; simplify it or split it",
+                crate::limits::PARSER_DEPTH_MAX
+            ),
         };
     }
     let reason = inner
