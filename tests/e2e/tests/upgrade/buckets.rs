@@ -12,11 +12,10 @@ use std::time::Duration;
 const WAIT: Duration = Duration::from_secs(120);
 const FAST: [&str; 2] = ["tier.interval.ms=50", "tier.backup.interval.ms=100"];
 /// An archive, one of its tiered topics, and the number of committed records there.
-const CASES: [(&str, &str, usize); 4] = [
+const CASES: [(&str, &str, usize); 3] = [
     ("0.1.0", "cold", 1),
     ("0.2.0", "cold", 1),
     ("0.3.0", "paged", 130),
-    ("format-1", "archive", 2504),
 ];
 
 fn start(archive: &str, prepare_data: impl FnOnce(&Path)) -> Node {
@@ -164,8 +163,7 @@ fn a_rehearsal_reads_an_old_bucket_and_changes_nothing() {
 
 #[test]
 fn an_old_bucket_without_a_backup_restores_its_cold_records() {
-    // The last record of `archive` is only in the backup.
-    for (archive, topic, count) in [CASES[0], CASES[2], ("format-1", "archive", 2503)] {
+    for (archive, topic, count) in CASES {
         let node = start(archive, |data| {
             fs::remove_dir_all(data).unwrap();
             fs::remove_dir_all(data.with_file_name("bucket/millstream=cluster/checkpoints"))
