@@ -67,7 +67,7 @@ impl Shape<'_> {
         let session = &catalog.session;
         let plan = if target == 'q' {
             let mut rows = session
-                .query(Request::new(&format!("EXPLAIN {query}")))
+                .query(Request::new(format!("EXPLAIN {query}")))
                 .await?;
             let rows = Vec::from_iter(rows.collect_all().await?.iter().flat_map(json));
             // `EXPLAIN` shows an error of the optimizer as its last row.
@@ -82,7 +82,7 @@ impl Shape<'_> {
             } else {
                 "STREAM"
             };
-            let request = Request::new(&format!("CREATE {noun} result AS {query}"));
+            let request = Request::new(format!("CREATE {noun} result AS {query}"));
             let spec = session.create_stream_spec(&request).await?;
             session.engine.plan_text(&spec).await?
         };
