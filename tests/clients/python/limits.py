@@ -403,6 +403,39 @@ def pattern():
     return fails("rule create long --bus probe --to-topic out --pattern", json.dumps({"type": ["x" * (64 << 10)]}))
 
 
+@case("Subquery within another, both with columns of the query around them", "500 operators", r"\b500 operators")
+def correlated_subqueries():
+    condition = "true"
+    for n in range(20):
+        condition = f"t{n + 1}._offset NOT IN (SELECT _offset FROM probe t{n} WHERE t{n}._key = t{n + 1}._key AND {condition})"
+    return fails("sql", stdin=f"SELECT count(*) FROM probe t20 WHERE {condition}")
+
+
+COPIED_STEPS = "`WITH` queries that each read an earlier one twice, in a view with a lateness or a stream over a table"
+
+
+@case(COPIED_STEPS, "2,000 operators", r"\b2000 operators")
+def copied_steps():
+    steps = "".join(f", s{n + 1} AS (SELECT * FROM s{n} UNION ALL SELECT * FROM s{n})" for n in range(20))
+    query = f"WITH s0 AS (SELECT _timestamp AS at FROM probe){steps} SELECT date_trunc('hour', at) AS hour, count(*) AS n FROM s20 GROUP BY 1"
+    return fails("sql", stdin=f"CREATE MATERIALIZED VIEW copies WITH (lateness = '1 minute') AS {query}")
+
+
+@case("Subqueries in nested conditions, such as the left side of `IN (SELECT …)`", "32 copies", r"\b32 copies")
+def nested_conditions():
+    return fails("sql", stdin=f"SELECT {'(' * 20}_offset > 0{' IN (SELECT _offset > 1 FROM probe))' * 20} FROM probe")
+
+
+@case("Left side of `LIKE ANY` or `LIKE ALL`", "4,000 bytes", r"limit is 4000\b")
+def matched_operand():
+    return fails("sql", stdin=f"SELECT '{'x' * 5000}' LIKE ANY (ARRAY['a%', 'b%'])")
+
+
+@case("Row before `IN (SELECT …)`", "1,000 bytes", r"limit is 1000\b")
+def tested_row():
+    return fails("sql", stdin=f"SELECT ('{'x' * 2000}', 1) IN (SELECT 'a', 1)")
+
+
 @case("Statement", "1 MiB", r"\b1048576\b")
 def statement():
     return fails("sql", stdin=f"SELECT '{'x' * MIB}'")
