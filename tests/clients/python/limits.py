@@ -21,7 +21,7 @@ import requests
 from command_line import KAFKA, URL, equal, eventually, parsed, run, sql
 
 NODE = json.loads(sys.argv[1])
-PAGE = Path(__file__).parents[3] / "docs/reference/limits.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs/reference/limits.md"
 MIB = 1 << 20
 SIZE = 512 * MIB
 # The time of a refusal is that of the node's processors, which other work on the machine does not change.
