@@ -22,7 +22,7 @@ def original_forms():
     until_view("v", "SELECT ratio::int FROM v WHERE at = '2026-01-01 10:00:00.5'", [1], [2])
     # A key in another spelling would be deleted, and its row written again.
     until_rows('SELECT ratio::int FROM "v$changes" ORDER BY _offset', [1, 2])
-    until_view("s", "SELECT ratio::int, encode(raw, 'hex') FROM s ORDER BY 1", ["1,ff00"], ["1,ff00", "2,ff00"])
+    until_view("s", "SELECT ratio::int, raw FROM s ORDER BY 1", ["1,ff00"], ["1,ff00", "2,ff00"])
     rows("INSERT INTO p (price) VALUES ('20')")
     until_view("counted", "SELECT n FROM counted", [2], [3])
     # The state of `highest` has compared the decimals 9.5 and 100 as text.
