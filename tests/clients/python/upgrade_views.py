@@ -9,10 +9,10 @@ def until_view(name, query, old, new):
 
 def changed_views():
     rows("INSERT INTO sales SELECT * FROM sales")
-    for name, value in [("joined", "Oslo"), ("times", "2026-01-01 10:00:00+00"), ("prices", "1.5000000000"), ("unchanged", "Oslo")]:
-        until_view(name, f"SELECT n FROM {name}", [1], [2])
-        if name not in STOPPING:
-            until_rows(f"SELECT v FROM {name}", [value])
+    # In 0.1.0, NATURAL JOIN also compared the metadata columns, and these were the spellings.
+    until_view("joined", "SELECT * FROM joined", [], ["Oslo,2"])
+    for name, value in [("times", "2026-01-01T10:00:00Z"), ("prices", "1.5000000000"), ("unchanged", "Oslo")]:
+        until_view(name, f"SELECT * FROM {name}", [f"{value},1"], [f"{value},2"])
 
 
 def original_forms():
