@@ -13,7 +13,7 @@ const DEFINITIONS: [&str; 3] = [
      RETURN CASE WHEN x > y THEN x ELSE y END",
 ];
 /// A few levels keep their copies, so the size for each byte of text is highest at one of these depths.
-const SHALLOW: [usize; 3] = [2, 3, 5];
+const SHALLOW: [usize; 4] = [2, 3, 5, 8];
 const DEEP: usize = 20;
 const DEEP_VIEWS: usize = 7;
 /// A size that grows with the square of the depth exceeds this factor.
