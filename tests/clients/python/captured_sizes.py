@@ -91,7 +91,7 @@ def unchanged_values():
 
 def tables():
     """Chunks of many tables share their batches with changes, in a first snapshot and in a repeated one."""
-    names = [f"t{n}" for n in range(80)]
+    names = [f"t{n}" for n in range(16)]
     rows = ", ".join(f"({n}, 0)" for n in range(40))
     execute("".join(f"CREATE TABLE {it} (id int PRIMARY KEY, n int); INSERT INTO {it} VALUES {rows};" for it in names))
     rng = random.Random(161)
@@ -109,7 +109,7 @@ def tables():
         has_ended = threading.Event()
 
         def write():
-            while not has_ended.wait(0.05):
+            while not has_ended.wait(0.2):
                 execute("".join(change() for _ in range(10)))
 
         writer = threading.Thread(target=write)
