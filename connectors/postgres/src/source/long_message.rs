@@ -105,7 +105,7 @@ mod tests {
         let whole = [&b"w"[..], &[0; 24], body].concat();
         let mut message = LongMessage::new(whole.len(), LIMIT);
         let mut input = BytesMut::new();
-        let mut read = |piece| {
+        let mut read = |piece: &[u8]| {
             input.extend_from_slice(piece);
             message.read(&mut input).unwrap()
         };
@@ -119,7 +119,7 @@ mod tests {
         let old = [value(20_000), value(10_000), value(8_000), b"n".to_vec()].concat();
         let new = [value(10_000), b"u".to_vec(), value(30_000), value(0)].concat();
         let update = [&b"U\0\0\0\x07O\0\x04"[..], &old, b"N\0\x04", &new].concat();
-        let text = |bytes| Value::Text(&[b't'; 20_000][..bytes]);
+        let text = |bytes: usize| Value::Text(&[b't'; 20_000][..bytes]);
         let dropped = |bytes| Value::TooLarge(bytes, LIMIT);
         for step in [1, 2, 3, 7, 4096, 1 << 20] {
             let content = shortened(&update, step);
