@@ -207,13 +207,8 @@ impl Capture {
         position.excluded = excluded;
         position.excluded_ids = excluded_ids;
         let mut doubts = position.outline.update(&parts);
-        // That release stored neither field. The same shape implies the same table.
         if is_of_0_1 && !is_stale {
-            position.table_id = table_id;
-            let has_all = position.stage == Stage::Done && position.doubts.is_empty();
-            if has_all && context.policy == ErrorPolicy::Fail {
-                position.coverage = Coverage::Complete;
-            }
+            position.complete_0_1(table_id, context.policy == ErrorPolicy::Fail);
         }
         let is_replaced = std::mem::replace(&mut position.table_id, table_id) != table_id;
         let loses_changes = |it: &String| matches!(Doubt::of(it), Doubt::Partition | Doubt::Rows);

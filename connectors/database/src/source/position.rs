@@ -185,6 +185,15 @@ impl TablePosition {
         }
     }
 
+    /// Adds what 0.1.0 did not store to a position with the table's shape, which implies the same
+    /// table. `skips_no_rows` is set if the error policy has let no row be left out.
+    pub fn complete_0_1(&mut self, table_id: u64, skips_no_rows: bool) {
+        self.table_id = table_id;
+        if self.stage == Stage::Done && self.doubts.is_empty() && skips_no_rows {
+            self.coverage = Coverage::Complete;
+        }
+    }
+
     /// Adds a change to the table's warning.
     pub fn doubt(&mut self, change: &str) {
         self.coverage = Coverage::Unknown;
