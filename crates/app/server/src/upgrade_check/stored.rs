@@ -188,6 +188,7 @@ impl Stored {
     }
 
     /// Returns the offsets of the records that a partition has in this folder, or in the backup.
+    #[cfg_attr(not(feature = "sql"), expect(dead_code, reason = "only SQL asks"))]
     pub async fn offsets(
         &self,
         topic: &Topic,

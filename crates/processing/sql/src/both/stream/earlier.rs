@@ -85,6 +85,15 @@ impl StreamSpec {
         Ok(())
     }
 
+    /// Refuses a repeated statement whose new schema does not describe the spelling of 0.1.
+    pub(crate) fn check_repeated(&self, meaning: Meaning) -> Result<(), Error> {
+        let mut words = ["contentEncoding", "date-time-local"].iter();
+        if meaning <= Meaning::OF_0_1 && words.any(|word| self.schema.contains(word)) {
+            return Err(may_differ("a column of bytes or local timestamps", meaning));
+        }
+        Ok(())
+    }
+
     /// Returns the hash that the earlier release has given a state which `program` can continue.
     pub(crate) fn earlier_fingerprint(&self, program: &Program) -> Option<u64> {
         let has_key_schema = |topic: &str| {

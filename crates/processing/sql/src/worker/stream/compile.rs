@@ -30,7 +30,7 @@ use millstream_schema::layout::{Layout, TIMESTAMP};
 use millstream_schema::{Encoder, SchemaType, keyword};
 use millstream_sql_dialect::{
     CHANGES_SUFFIX, LATEST_SUFFIX, SharedRows, apply_with_shared, compute_early, guard_condition,
-    guard_expression, is_encoded, may_differ, name_columns, parse_continuous_query, resolve_names,
+    guard_expression, is_encoded, name_columns, parse_continuous_query, resolve_names,
     typed_column, unsupported,
 };
 use millstream_upgrade::Meaning;
@@ -166,12 +166,7 @@ pub(crate) async fn spec(
     if context.semantics.meaning >= Meaning::TABLES {
         input_key::check_alias(&spec, &plan, context.schemas.as_ref())?;
     }
-    // A repeated statement gets today's schema, which does not describe the spelling of 0.1.
-    let meaning = context.semantics.meaning;
-    let mut words = ["contentEncoding", "date-time-local"].iter();
-    if meaning <= Meaning::OF_0_1 && words.any(|word| spec.schema.contains(word)) {
-        return Err(may_differ("a column of bytes or local timestamps", meaning));
-    }
+    spec.check_repeated(context.semantics.meaning)?;
     if context.bindings.sampled_types.lock().are_in(plan.schema()) {
         spec.schema = keyword::sampled(&spec.schema);
     }
