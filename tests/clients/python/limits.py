@@ -423,7 +423,7 @@ def copied_steps():
 
 @case("Subqueries in nested conditions, such as the left side of `IN (SELECT …)`", "32 copies", r"\b32 copies")
 def nested_conditions():
-    return fails("sql", stdin=f"SELECT {'(' * 20}_offset > 0{' IN (SELECT _offset > 1 FROM probe))' * 20} FROM probe")
+    return fails("sql", stdin=f"SELECT {'(' * 20}(_offset > 0){' IN (SELECT _offset > 1 FROM probe))' * 20} FROM probe")
 
 
 @case("Left side of `LIKE ANY` or `LIKE ALL`", "4,000 bytes", r"limit is 4000\b")
