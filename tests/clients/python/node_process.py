@@ -1,5 +1,6 @@
 """A node for scripts that start and kill it themselves, with views of its data folder that also work after a kill."""
 
+import contextlib
 import json
 import os
 import pathlib
@@ -97,7 +98,12 @@ class Node:
         return [json.loads(line) for line in self.run("sql -o json -c", query).splitlines()]
 
     def metadata(self):
-        return b"".join(path.read_bytes() for path in sorted(self.data.glob("metadata/*.log")))
+        content = b""
+        for path in sorted(self.data.glob("metadata/*.log")):
+            # A start removes a new file whose header a kill has torn.
+            with contextlib.suppress(FileNotFoundError):
+                content += path.read_bytes()
+        return content
 
     def level(self):
         """Returns the last feature level in the metadata log, or 0 if only a snapshot has one."""
