@@ -40,7 +40,7 @@ const MERGED_MAX: usize = 4;
 /// Functions whose plans have several copies of an argument.
 const REPEATING: [&str; 5] = ["coalesce", "nullif", "greatest", "least", CASE];
 
-/// What the binder knows about the expression that it binds.
+/// The state of the binder within one expression.
 #[derive(Default)]
 pub(super) struct Repeats {
     /// The number of written nodes so far.
