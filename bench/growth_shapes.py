@@ -114,6 +114,8 @@ SHAPES = [
     long("wide: aggregates", 100, "SELECT b, @ FROM few GROUP BY b", "sum(a + #) AS c#", ", ", NO_STREAM),
     long("wide: aggregates and a window", 100, "SELECT DISTINCT rank() OVER (ORDER BY b) AS r, @ FROM few GROUP BY b",
          "sum(a + #) AS c#", ", ", ("query",)),
+    long("wide: aggregates, sorted by one", 100, "SELECT b, @ FROM few GROUP BY b ORDER BY count(*)", "sum(a + #) AS c#", ", ", ("query",)),
+    long("wide: aggregates in a UNION", 100, "SELECT b, @ FROM few GROUP BY b UNION ALL SELECT 0, @ FROM few", "sum(a + #) AS c#", ", ", NO_STREAM),
     long("wide: windows", 100, "SELECT id, @ FROM few", "sum(a + #) OVER (ORDER BY id) AS c#", ", ", NO_STREAM),
     nested("arithmetic", "a", "(@ * 3 + #) % 1000"),
     nested("calls", "x", "lower(upper(@))"),

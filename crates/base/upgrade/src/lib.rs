@@ -33,5 +33,7 @@ pub const LEVEL_OF_WHOLE_VALUES: i16 = 8;
 pub const LEVEL_OF_CONNECTORS: i16 = 9;
 /// From this level on, stored SQL can have [`Meaning::SHARED_PLANS`].
 pub const LEVEL_OF_SHARED_PLANS: i16 = 10;
+/// From this level on, stored SQL can have [`Meaning::SINGLE_CALLS`].
+pub const LEVEL_OF_SINGLE_CALLS: i16 = 11;
 /// Highest level that this version supports, and the level of a new cluster.
-pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_SHARED_PLANS;
+pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_SINGLE_CALLS;

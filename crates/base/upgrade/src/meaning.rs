@@ -33,13 +33,17 @@ impl Meaning {
     pub const WHOLE_VALUES: Self = Self(3);
     /// A plan computes an expression or a subquery once, however often the statement names it.
     pub const SHARED_PLANS: Self = Self(4);
+    /// A volatile call has one value for a row, however often the plan names it.
+    pub const SINGLE_CALLS: Self = Self(5);
     /// The meaning of a new statement.
-    pub const CURRENT: Self = Self::SHARED_PLANS;
+    pub const CURRENT: Self = Self::SINGLE_CALLS;
 
     /// Returns the newest meaning that all nodes of a cluster at this feature level can run.
     #[must_use]
     pub fn at_level(level: i16) -> Self {
-        if level >= crate::LEVEL_OF_SHARED_PLANS {
+        if level >= crate::LEVEL_OF_SINGLE_CALLS {
+            Self::SINGLE_CALLS
+        } else if level >= crate::LEVEL_OF_SHARED_PLANS {
             Self::SHARED_PLANS
         } else if level >= crate::LEVEL_OF_WHOLE_VALUES {
             Self::WHOLE_VALUES

@@ -7,6 +7,7 @@ use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
+use millstream_sql_dialect::shared_parts;
 
 /// Marks a function of `CREATE FUNCTION` in a plan.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -39,9 +40,10 @@ pub(super) fn calls_guest(expr: &Expr) -> bool {
     expr.exists(|expr| Ok(is_guest_call(expr))).unwrap_or(true)
 }
 
-/// Returns whether an expression is itself a call of such a function.
+/// Returns whether an expression is itself a call of such a function, or a shared expression with one.
 pub(super) fn is_guest_call(expr: &Expr) -> bool {
-    matches!(expr, Expr::ScalarFunction(call) if call.func.inner().is::<Guest>())
+    matches!(expr, Expr::ScalarFunction(call) if call.func.inner().is::<Guest>()
+        || (expr.is_volatile_node() && shared_parts(&call.func).is_some()))
 }
 
 /// Returns the error of a call that no row has caused. The error policy does not apply to it.

@@ -176,8 +176,11 @@ fn chain(expr: Expr, op: Operator, schema: &DFSchema, is_condition: bool) -> Res
     Ok(Expr::Case(case))
 }
 
-/// Balances the long chains that [`join`] has made. DataFusion hashes each level of an expression.
-fn shallow(expr: Expr) -> Result<Expr> {
+/// Balances the long chains of a guarded expression. DataFusion hashes each level of an expression.
+///
+/// # Errors
+/// Never for a valid expression.
+pub fn shallow(expr: Expr) -> Result<Expr> {
     let changed = expr.transform_down(|part| match &part {
         Expr::BinaryExpr(BinaryExpr { left, op, .. })
             if op.is_logic_operator() && split_binary(left, *op).len() > SHORT_LINKS_MAX =>

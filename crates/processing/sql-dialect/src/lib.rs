@@ -70,7 +70,7 @@ pub use functions::{
     wall_clock_text, without_exponent,
 };
 pub use grammar::Postgres;
-pub use guards::{guard_condition, guard_expression};
+pub use guards::{guard_condition, guard_expression, shallow};
 pub use jsonb::jsonb_text;
 pub use moving_frames::window_aggregate;
 pub use names::output::{expr_name, item_name, result_names};

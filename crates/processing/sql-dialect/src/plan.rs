@@ -68,7 +68,7 @@ pub async fn plan_statement(
         if is_sharing {
             chains::flatten(sql);
             stubs::hide_nested_cases(sql);
-            stubs::wide::mark(sql);
+            stubs::wide::mark(sql, Semantics::meaning_in(state));
         }
         stubs::rewrite(sql)?;
     }
@@ -79,7 +79,7 @@ pub async fn plan_statement(
     let plan = binder.statement(unbound, targets)?;
     result_types::check(plan.schema().fields())?;
     let plan = map_with_shared(plan, lateral::rewrite)?;
-    subqueries::check(&plan)?;
+    subqueries::check(&plan, Semantics::meaning_in(state))?;
     Ok(Planned {
         plan: map_with_shared(plan, |plan| {
             subqueries::rewrite(as_of::expand(plan, state)?, is_sharing)

@@ -11,6 +11,7 @@ pub(crate) mod named;
 mod parts;
 pub(crate) mod queries;
 pub(crate) mod rows;
+pub(crate) mod volatile;
 
 use crate::Semantics;
 use datafusion::common::config::ConfigOptions;

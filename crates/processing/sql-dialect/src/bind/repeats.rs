@@ -4,21 +4,23 @@
 //! binder compares the weight of the result with the number of written nodes in it.
 
 use super::{Binder, Bound, Scope, Value};
-use crate::SqlState;
 use crate::opaque_filters::OPAQUE;
 use crate::sharing::expression::{Place, SharedExpression, height, weight};
 use crate::sharing::filters::is_computed;
 use crate::sharing::named::NamedQuery;
 use crate::sharing::queries::for_uses;
 use crate::sharing::rows::Stage;
+use crate::sharing::volatile;
 use crate::signatures::is_declared;
 use crate::stubs::{CASE, LABEL, Stub};
 use crate::subqueries::{depth, subquery_of};
 use crate::types::Type;
+use crate::{Semantics, SqlState};
 use arrow::datatypes::Field;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan, TableSource, Volatility, lit};
+use millstream_upgrade::Meaning;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -75,7 +77,9 @@ impl Binder<'_> {
         }
         // The number tells a copy of `random()` from another call.
         let is_built_in = || symbol.is_some_and(|name| !is_declared(self.state, name));
-        if was_inside && value.expr.is_volatile_node() && is_built_in() {
+        if self.has_single_calls() {
+            value.expr = volatile::numbered(value.expr, start)?;
+        } else if was_inside && value.expr.is_volatile_node() && is_built_in() {
             value.expr = OPAQUE.call(vec![value.expr, lit(start as u64)]);
         }
         let is_inner = was_inside && symbol.is_some();
@@ -90,16 +94,25 @@ impl Binder<'_> {
         crate::sharing::is_on(self.state.config_options())
     }
 
+    fn has_single_calls(&self) -> bool {
+        Semantics::meaning_in(self.state) >= Meaning::SINGLE_CALLS
+    }
+
     /// Shares a value if it has outgrown the nodes that were written since `start`.
     pub(super) fn bounded(&self, mut value: Value, start: usize, is_forced: bool) -> Result<Value> {
         let nodes = self.repeats.nodes.get() - start;
         let found = weight(&value.expr);
         let exceeds = |found: usize, growth: usize| found > growth * nodes + FREE_WEIGHT;
         let is_deep = height(&value.expr) > HEIGHT_MAX;
-        if !(is_forced || is_deep || exceeds(found, GROWTH_MAX)) || value.kind == Type::Unknown {
+        let repeats_call = self.has_single_calls() && volatile::is_repeated(&value.expr)?;
+        let should_share = is_forced || repeats_call || is_deep || exceeds(found, GROWTH_MAX);
+        if !should_share || value.kind == Type::Unknown {
             return Ok(value);
         }
-        if !exceeds(found, CLOCK_GROWTH_MAX) && value.expr.exists(|part| Ok(is_clock(part)))? {
+        if !exceeds(found, CLOCK_GROWTH_MAX)
+            && value.expr.exists(|part| Ok(is_clock(part)))?
+            && !repeats_call
+        {
             return Ok(value);
         }
         let field = |(column, value): (Column, Value)| {
@@ -113,6 +126,7 @@ impl Binder<'_> {
             schema: &DFSchema::new_with_metadata(columns.map(field).collect(), HashMap::new())?,
             config: self.state,
             analyzer: Some(self.state.analyzer()),
+            guests: self.has_single_calls().then_some(self.state),
         };
         // With this weight, a node that repeats the call is shared too.
         if let Some(call) = SharedExpression::call(&value.expr, GROWTH_MAX * nodes, &place)? {

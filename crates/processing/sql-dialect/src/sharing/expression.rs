@@ -1,15 +1,18 @@
 //! A *shared expression* is a function whose body is an expression. Its arguments are the pieces that
 //! the rest of the plan must see, such as columns and subqueries. It computes each argument once, and
-//! each repeated piece of its body at most once ([`super::parts`]).
+//! each repeated piece of its body at most once ([`super::parts`]). A call of a user's function stays in
+//! the body, so that it gets only the rows which reach it, and makes the shared expression volatile.
 
 use super::parts::Parts;
 use crate::functions::kernel::SIGNATURE;
 use crate::guards::{Risk, TOTAL, guard_expression, risk};
 use crate::opaque_filters::OPAQUE;
+use crate::signatures::is_declared;
 use crate::subqueries::subquery_of;
 use arrow::datatypes::{DataType, Field, Schema};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
+use datafusion::execution::SessionState;
 use datafusion::logical_expr::{
     ColumnarValue, EmptyRelation, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator,
     ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, ident,
@@ -26,6 +29,7 @@ pub(crate) struct SharedExpression {
     /// Stands for the body in comparisons, which would visit a nested body once for each copy.
     digest: u64,
     parts: Arc<Parts>,
+    signature: Signature,
     layout: DataType,
     weight: usize,
     pub(crate) risk: Risk,
@@ -37,6 +41,22 @@ pub(crate) struct Place<'a> {
     pub(crate) config: &'a dyn OptimizerConfig,
     /// `None` for an expression that has been analyzed.
     pub(crate) analyzer: Option<&'a Analyzer>,
+    /// The session with the user's functions. With `None`, their calls are arguments.
+    pub(crate) guests: Option<&'a SessionState>,
+}
+
+impl Place<'_> {
+    /// Returns whether a node calls a user's function, and stays in the body.
+    fn is_guest(&self, part: &Expr) -> bool {
+        let (Some(state), Expr::ScalarFunction(call)) = (self.guests, part) else {
+            return false;
+        };
+        if call.func == *OPAQUE {
+            return self.is_guest(&call.args[0]);
+        }
+        part.is_volatile_node()
+            && (SharedExpression::of(part).is_some() || is_declared(state, call.name()))
+    }
 }
 
 impl SharedExpression {
@@ -50,7 +70,7 @@ impl SharedExpression {
     /// Returns a call with the value of `expr`, and at least the given [`weight`]. Returns `None` if
     /// that would compute an argument that can fail for the rows which `expr` spares it.
     pub(crate) fn call(expr: &Expr, weight_min: usize, place: &Place<'_>) -> Result<Option<Expr>> {
-        let (body, args) = split_arguments(expr.clone())?;
+        let (body, args) = split_arguments(expr.clone(), place)?;
         if (args.iter()).any(|arg| !is_harmless(arg) && !always_computes(expr, arg)) {
             return Ok(None);
         }
@@ -64,11 +84,16 @@ impl SharedExpression {
         let layout = body.get_type(&schema)?;
         let body = optimized(body, &schema, place)?;
         let risk = risk(&body, &schema);
+        let mut signature = SIGNATURE.clone();
+        if body.is_volatile() {
+            signature.volatility = Volatility::Volatile;
+        }
         let (parts, text) = Parts::new(guard_expression(body, &schema)?, &schema, place.config)?;
         let function = Self {
             name: format!("shared[{text}]"),
             digest: hasher.finish(),
             parts: Arc::new(parts),
+            signature,
             layout,
             weight: weight_min.saturating_sub(args.iter().map(weight).sum()),
             risk,
@@ -120,7 +145,7 @@ pub(crate) fn height(expr: &Expr) -> usize {
 }
 
 /// Returns how often the later passes can use the operands of a node.
-fn uses(expr: &Expr) -> usize {
+pub(super) fn uses(expr: &Expr) -> usize {
     use Operator::{RegexIMatch, RegexMatch, RegexNotIMatch, RegexNotMatch};
     match expr {
         Expr::Case(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => 2,
@@ -145,12 +170,13 @@ fn parameter(at: usize) -> String {
 }
 
 /// Returns an expression over parameters, and the arguments for those.
-fn split_arguments(expr: Expr) -> Result<(Expr, Vec<Expr>)> {
+fn split_arguments(expr: Expr, place: &Place<'_>) -> Result<(Expr, Vec<Expr>)> {
     let mut args: Vec<Expr> = Vec::new();
     let body = expr.transform_down(|part| {
         let is_changing = matches!(&part, Expr::ScalarFunction(call)
             if call.func.signature().volatility != Volatility::Immutable);
-        if !is_harmless(&part) && !is_changing && subquery_of(&part).is_none() {
+        let is_argument = is_harmless(&part) || is_changing || subquery_of(&part).is_some();
+        if !is_argument || place.is_guest(&part) {
             return Ok(Transformed::no(part));
         }
         // Two calls of `random()` differ. The binder has numbered those that it copies.
@@ -229,7 +255,7 @@ impl ScalarUDFImpl for SharedExpression {
     }
 
     fn signature(&self) -> &Signature {
-        &SIGNATURE
+        &self.signature
     }
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {

@@ -2,14 +2,19 @@
 //! copy of the expression of each column that it reads.
 
 use super::expression::{Place, SharedExpression, weight};
+use crate::Semantics;
 use crate::guards::{can_fail, needs_guard};
+use crate::subqueries::is_fixed_in_place;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
-use datafusion::logical_expr::{Expr, Filter, LogicalPlan, SubqueryAlias};
-use datafusion::optimizer::push_down_filter::PushDownFilter;
+use datafusion::logical_expr::{
+    Expr, ExpressionPlacement, Filter, LogicalPlan, Projection, SubqueryAlias,
+};
+use datafusion::optimizer::push_down_filter::{PushDownFilter, replace_cols_by_name};
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
-use std::collections::BTreeSet;
+use millstream_upgrade::Meaning;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// A condition stays where it is if more projections than this compute its columns, one from the
@@ -28,6 +33,15 @@ pub(crate) fn push_down(
     while let LogicalPlan::Filter(filter) = input {
         parts.splice(..0, split_conjunction(&filter.predicate));
         input = &filter.input;
+    }
+    if Semantics::meaning_of(&config.options()) >= Meaning::SINGLE_CALLS
+        && let LogicalPlan::Projection(projection) = input
+        && let Some(moved) = with_guarding_fields(&parts, projection)?
+    {
+        return Ok(Transformed::yes(match moved {
+            LogicalPlan::Filter(_) => push_down(moved, config)?.data,
+            _ => moved,
+        }));
     }
     let exprs = computed(input);
     let rule = PushDownFilter::new();
@@ -60,6 +74,7 @@ pub(crate) fn push_down(
         schema,
         config,
         analyzer: None,
+        guests: None,
     };
     let mut all = Vec::new();
     for part in parts {
@@ -69,6 +84,31 @@ pub(crate) fn push_down(
     }
     let pushed = rule.rewrite(filtered(input.clone(), all), config)?;
     Ok(Transformed::yes(pushed.data))
+}
+
+/// Moves the conditions on fields, such as `doc->>'kind'`, below a projection that they can guard.
+/// DataFusion leaves them above it.
+fn with_guarding_fields(parts: &[&Expr], projection: &Projection) -> Result<Option<LogicalPlan>> {
+    let Projection { expr, schema, .. } = projection;
+    let is_field = |it: &Expr| it.placement() == ExpressionPlacement::MoveTowardsLeafNodes;
+    let (guards, others): (Vec<&Expr>, Vec<&Expr>) = parts.iter().partition(|part| {
+        let read = Vec::from_iter(positions([**part], schema).into_iter().map(|at| &expr[at]));
+        read.iter().any(|it| is_field(it))
+            && !read.iter().any(|it| is_computed(it))
+            && !(part.is_volatile() || is_fixed_in_place(part) || needs_guard(part, schema))
+    });
+    let below = projection.input.schema();
+    if guards.is_empty() || !expr.iter().any(|it| needs_guard(it, below)) {
+        return Ok(None);
+    }
+    let names = schema.columns().into_iter().map(|it| it.flat_name());
+    let values = HashMap::from_iter(names.zip(expr.iter().map(|it| it.clone().unalias())));
+    let guards = (guards.into_iter()).map(|it| replace_cols_by_name(it.clone(), &values));
+    let rows = projection.input.as_ref().clone();
+    let mut moved = projection.clone();
+    moved.input = Arc::new(filtered(rows, guards.collect::<Result<Vec<_>>>()?));
+    let moved = LogicalPlan::Projection(moved);
+    Ok(Some(filtered(moved, others.into_iter().cloned())))
 }
 
 /// Counts the projections in a row that compute the columns of a condition. Returns `None` if the

@@ -2,6 +2,7 @@
 //! of its places becomes a call with the numbers of the rows that reach that place. The call computes
 //! only the rows that no earlier place has, so a part behind a `CASE` stays behind it.
 
+use super::volatile::is_numbered;
 use crate::functions::kernel::SIGNATURE;
 use arrow::array::{ArrayRef, AsArray, RecordBatch, UInt32Array, new_empty_array};
 use arrow::compute::{cast, interleave, take_record_batch};
@@ -156,7 +157,12 @@ impl<'a> Splitter<'a> {
             if is_costly(piece) && *counts.entry(piece).and_modify(|it| *it += 1).or_insert(1) > 1 {
                 return Ok(TreeNodeRecursion::Jump);
             }
-            Ok(TreeNodeRecursion::Continue)
+            // Two written calls of a user's function differ only by the numbers around them.
+            Ok(if is_numbered(piece) {
+                TreeNodeRecursion::Jump
+            } else {
+                TreeNodeRecursion::Continue
+            })
         })?;
         Ok(Self {
             counts,
@@ -190,7 +196,8 @@ impl<'a> Splitter<'a> {
 
 /// A constant is no part, because some functions need it as one.
 fn is_costly(piece: &Expr) -> bool {
-    matches!(piece, Expr::ScalarFunction(_) | Expr::Case(_)) && piece.any_column_refs()
+    matches!(piece, Expr::ScalarFunction(_) | Expr::Case(_))
+        && (piece.any_column_refs() || piece.is_volatile())
 }
 
 impl ScalarUDFImpl for Part {

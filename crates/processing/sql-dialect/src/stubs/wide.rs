@@ -15,9 +15,10 @@ use datafusion::logical_expr::{
     ScalarUDF, ScalarUDFImpl, Signature, ident,
 };
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Distinct, Expr as Sql, GroupByExpr, Query, SelectItem, SetExpr, Statement,
-    Value, Visit, VisitorMut,
+    BinaryOperator, Distinct, Expr as Sql, GroupByExpr, Query, Select, SelectItem, SetExpr,
+    Statement, Value, Visit, VisitorMut,
 };
+use millstream_upgrade::Meaning;
 use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -29,8 +30,8 @@ pub(super) const HIDE: &str = "__hide";
 const CALLS_MAX: usize = 32;
 
 /// Marks the calls to hide with [`HIDE`].
-pub(crate) fn mark(statement: &mut Statement) {
-    let ControlFlow::Continue(()) = walk_mut(statement, &mut Marker);
+pub(crate) fn mark(statement: &mut Statement, meaning: Meaning) {
+    let ControlFlow::Continue(()) = walk_mut(statement, &mut Marker(meaning));
 }
 
 /// A call stays visible if the planner has to resolve or to refuse a part of it.
@@ -104,47 +105,70 @@ fn with_columns(expr: Expr, calls: &mut Vec<Expr>) -> Result<Transformed<Expr>> 
     })
 }
 
-struct Marker;
+struct Marker(Meaning);
 
 impl VisitorMut for Marker {
     type Break = Infallible;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Infallible> {
-        let is_window = |it: &Sql| matches!(it, Sql::Function(call) if call.over.is_some());
-        let is_grouping = |it: &Sql| {
-            matches!(it, Sql::Function(call) if call.over.is_none())
-                && expr_name(it).is_some_and(|name| is_aggregate(&name))
-        };
-        // The planner compares the keys of ORDER BY and DISTINCT ON with the items.
-        if let SetExpr::Select(select) = query.body.as_mut()
-            && let GroupByExpr::Expressions(keys, _) = &select.group_by
-            && select.qualify.is_none()
-            && !matches!(select.distinct, Some(Distinct::On(_)))
-            && !has(&query.order_by, &|it| is_window(it) || is_grouping(it))
-        {
-            let has_groups = !keys.is_empty()
-                || select.having.is_some()
-                || has(&select.projection, &is_grouping);
-            let is_call: &dyn Fn(&Sql) -> bool = if has_groups { &is_grouping } else { &is_window };
-            let is_moved = |it: &Sql| {
-                matches!(
-                    it,
-                    Sql::Subquery(_) | Sql::Exists { .. } | Sql::InSubquery { .. }
-                ) || matches!(it, Sql::Function(_) if expr_name(it).as_deref() == Some("unnest"))
-                    || (has_groups && is_window(it))
-            };
-            let items = select.projection.iter_mut();
-            let items = items.filter(|item| has(&**item, is_call) && !has(&**item, &is_moved));
-            // The visible calls make the planner add their node.
-            let mut count = 0;
-            let mut hides = |it: &Sql| {
-                count += usize::from(is_call(it));
-                count > CALLS_MAX && is_call(it)
-            };
-            items.for_each(|item| mark_calls(item, &mut hides));
+        let marks_all = self.0 >= Meaning::SINGLE_CALLS;
+        let sorts_by_call = has(&query.order_by, &|it| is_window(it) || is_grouping(it));
+        let mut bodies = vec![query.body.as_mut()];
+        while let Some(body) = bodies.pop() {
+            match body {
+                SetExpr::SetOperation { left, right, .. } if marks_all => {
+                    bodies.extend([left.as_mut(), right.as_mut()]);
+                }
+                // With DISTINCT, the planner compares the keys of ORDER BY with the items.
+                SetExpr::Select(select)
+                    if !sorts_by_call || (marks_all && select.distinct.is_none()) =>
+                {
+                    mark_select(select, has(&query.order_by, &is_grouping));
+                }
+                _ => {}
+            }
         }
         ControlFlow::Continue(())
     }
+}
+
+fn mark_select(select: &mut Select, sorts_by_aggregate: bool) {
+    let GroupByExpr::Expressions(keys, _) = &select.group_by else {
+        return;
+    };
+    if select.qualify.is_some() || matches!(select.distinct, Some(Distinct::On(_))) {
+        return;
+    }
+    let has_groups = !keys.is_empty()
+        || sorts_by_aggregate
+        || select.having.is_some()
+        || has(&select.projection, &is_grouping);
+    let is_call: &dyn Fn(&Sql) -> bool = if has_groups { &is_grouping } else { &is_window };
+    let is_moved = |it: &Sql| {
+        matches!(
+            it,
+            Sql::Subquery(_) | Sql::Exists { .. } | Sql::InSubquery { .. }
+        ) || matches!(it, Sql::Function(_) if expr_name(it).as_deref() == Some("unnest"))
+            || (has_groups && is_window(it))
+    };
+    let items = select.projection.iter_mut();
+    let items = items.filter(|item| has(&**item, is_call) && !has(&**item, &is_moved));
+    // The visible calls make the planner add their node.
+    let mut count = 0;
+    let mut hides = |it: &Sql| {
+        count += usize::from(is_call(it));
+        count > CALLS_MAX && is_call(it)
+    };
+    items.for_each(|item| mark_calls(item, &mut hides));
+}
+
+fn is_window(expr: &Sql) -> bool {
+    matches!(expr, Sql::Function(call) if call.over.is_some())
+}
+
+fn is_grouping(expr: &Sql) -> bool {
+    matches!(expr, Sql::Function(call) if call.over.is_none())
+        && expr_name(expr).is_some_and(|name| is_aggregate(&name))
 }
 
 fn has(tree: &impl Visit, matches: &dyn Fn(&Sql) -> bool) -> bool {

@@ -7,6 +7,7 @@ use crate::statement::unsupported;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Expr, LogicalPlan};
+use millstream_upgrade::Meaning;
 
 /// Functions whose result depends on the order of their input.
 pub(super) const ORDERED: [&str; 9] = [
@@ -21,13 +22,17 @@ pub(super) const ORDERED: [&str; 9] = [
     "ntile",
 ];
 
-pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
+pub(crate) fn check(plan: &LogicalPlan, meaning: Meaning) -> Result<()> {
     let mut volatile: Vec<LogicalPlan> = Vec::new();
-    let mut has_volatile = false;
-    apply_with_shared(plan, |node| {
-        has_volatile |= is_volatile(node)?;
-        Ok(TreeNodeRecursion::Continue)
-    })?;
+    let has_volatile = reads_volatile(plan)?;
+    // A shared query is copied after all for the disk, and in some views.
+    let is_random = |query: &LogicalPlan| {
+        if meaning >= Meaning::SINGLE_CALLS {
+            reads_volatile(query)
+        } else {
+            query.exists(is_volatile)
+        }
+    };
     let checked = apply_with_shared(plan, |node| {
         match node {
             LogicalPlan::Aggregate(aggregate) if !super::is_array(aggregate) => {
@@ -37,7 +42,7 @@ pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
             LogicalPlan::SubqueryAlias(alias)
                 if has_volatile
                     && !alias.alias.table().starts_with(SHARED)
-                    && alias.input.exists(is_volatile)? =>
+                    && is_random(&alias.input)? =>
             {
                 if volatile.contains(node) {
                     let what = format!("reading {} twice, which has random results,", alias.alias);
@@ -61,6 +66,15 @@ pub(super) fn takes_order(call: &Expr) -> bool {
 
 pub(super) fn is_volatile(node: &LogicalPlan) -> Result<bool> {
     Ok(super::has_expression(node, Expr::is_volatile))
+}
+
+fn reads_volatile(plan: &LogicalPlan) -> Result<bool> {
+    let mut is_found = false;
+    apply_with_shared(plan, |node| {
+        is_found |= is_volatile(node)?;
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(is_found)
 }
 
 fn check_order(calls: &[Expr], input: &LogicalPlan) -> Result<()> {

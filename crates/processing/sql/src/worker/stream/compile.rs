@@ -30,7 +30,7 @@ use millstream_schema::layout::{Layout, TIMESTAMP};
 use millstream_schema::{Encoder, SchemaType, keyword};
 use millstream_sql_dialect::{
     CHANGES_SUFFIX, LATEST_SUFFIX, SharedRows, apply_with_shared, compute_early, guard_condition,
-    guard_expression, is_encoded, name_columns, parse_continuous_query, resolve_names,
+    guard_expression, is_encoded, name_columns, parse_continuous_query, resolve_names, shallow,
     typed_column, unsupported,
 };
 use millstream_upgrade::Meaning;
@@ -474,7 +474,7 @@ impl Chain<'_> {
             LogicalPlan::Filter(filter) => {
                 let below = self.walk(&filter.input)?;
                 let input = filter.input.schema();
-                let condition = guard_condition(filter.predicate.clone(), input)?;
+                let condition = shallow(guard_condition(filter.predicate.clone(), input)?)?;
                 let predicate = self.state.create_physical_expr(condition, input)?;
                 self.steps.push(Step::Filter(predicate));
                 Ok(below)
@@ -485,7 +485,7 @@ impl Chain<'_> {
                 let mut expressions = Vec::new();
                 let mut fields = Vec::new();
                 for (expression, field) in projection.expr.iter().zip(projection.schema.fields()) {
-                    let guarded = guard_expression(expression.clone(), input)?;
+                    let guarded = shallow(guard_expression(expression.clone(), input)?)?;
                     let physical = self.state.create_physical_expr(guarded, input)?;
                     let made = physical.return_field(input.as_arrow())?;
                     fields.push(
