@@ -1,7 +1,7 @@
 """Gives a node of 512 MiB an input beyond each limit of docs/reference/limits.md.
 
 The first argument is JSON with the node's `pid`, `folder` and `postgres` address, a free `address`, and the URLs of
-`databases`. The variable MILLSTREAM_CASES selects the cases whose names match a regular expression.
+`databases` and of an `mqtt` broker. The variable MILLSTREAM_CASES selects the cases whose names match a regular expression.
 """
 
 import gzip
@@ -17,6 +17,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import psycopg
+import pyarrow.parquet
 import requests
 from command_line import KAFKA, URL, equal, eventually, parsed, run, sql
 
@@ -366,14 +367,77 @@ def mysql_tables():
 
 @case(*TABLES)
 def tap_streams():
-    folder = Path(NODE["folder"], "tap")
-    folder.mkdir()
+    folder = source_folder("tap")
     schema = {"type": "object", "properties": {"id": {"type": "integer"}}}
     streams = [{"tap_stream_id": f"s{n}", "stream": f"s{n}", "schema": schema} for n in range(2501)]
     for name, text in {"before": "", "after": "", "catalog": json.dumps({"streams": streams})}.items():
         (folder / name).write_text(text)
     run(f"connector create tap -t singer -s program=replay.sh -s config.folder={folder} -s tables=* --no-wait")
     return until_described("tap", "limit")
+
+
+def source_folder(name):
+    folder = Path(NODE["folder"], name)
+    folder.mkdir()
+    return folder
+
+
+def refusal_of(name, options, text):
+    """Returns the error of a source that its input refuses, at its creation or later."""
+    try:
+        run(f"connector create {name} --topic {name} {options} --no-wait")
+    except AssertionError as error:
+        return str(error)
+    refusal = until_described(name, text)
+    run(f"connector delete {name} --yes")
+    return refusal
+
+
+@case("Row of a file or an object", "1 MiB", r"\b1048576 bytes.*row_bytes_max")
+def file_row():
+    path = source_folder("rows") / "long.csv"
+    path.write_text(f'id,note\n1,a\n2,"{"x" * 600 * MIB}"\n')
+    return refusal_of("rows", f"-t file -s path={path}", "row_bytes_max)")
+
+
+def parquet_refusal(name, column):
+    folder = source_folder(name)
+    pyarrow.parquet.write_table(pyarrow.table({"a": column}), folder / "a.parquet", compression="none", use_dictionary=False, store_schema=False)
+    return refusal_of(name, f"-t object-store-source -s url=file://{folder}", "expected at most")
+
+
+@case("Row group of Parquet", "256 MiB", r"\b268435456\b.*row_group_bytes_max")
+def parquet_group():
+    return parquet_refusal("group", ["x" * 1000] * 300_000)
+
+
+@case("Schema of Parquet", "64 levels", r"levels of fields, expected at most 64\b")
+def parquet_depth():
+    return parquet_refusal("levels", [nested(64)])
+
+
+@case("Schema of Parquet", "100,000 fields", r"fields, expected at most 100000\b")
+def parquet_fields():
+    return parquet_refusal("fields", [{f"f{n}": 1 for n in range(100_001)}])
+
+
+@case("Line that a tap prints", "16 MiB", r"\b16777216 bytes")
+def tap_line():
+    folder = source_folder("line")
+    (folder / "before").write_text("head -c 1000000000 /dev/zero")
+    run(f"connector create line -t singer -s program=replay.sh -s config.folder={folder} -s tables=* --no-wait")
+    refusal = until_described("line", "more than")
+    run("connector delete line --yes")
+    return refusal
+
+
+@case("Message of MQTT", "16 MiB", r"message_bytes_max` is 16777216\b")
+def mqtt_message():
+    run(f"connector create large -t mqtt --topic large -s url={NODE['mqtt']} -s filters=large")
+    subprocess.run(["mosquitto_pub", "-L", f"{NODE['mqtt']}/large", "-q", "1", "-s"], input=bytes(200 * MIB), check=True)
+    refusal = until_described("large", "its content was not read")
+    run("connector delete large --yes")
+    return refusal
 
 
 def put_events(*data):

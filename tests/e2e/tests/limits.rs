@@ -2,6 +2,7 @@
 //! large values and many tables of `captured_sizes.py`.
 
 use millstream_connector_database::testing::{Database, Engine};
+use millstream_connector_mqtt::testing::Mosquitto;
 use millstream_e2e::Node;
 use millstream_testing::own_address;
 use serde_json::json;
@@ -44,7 +45,9 @@ fn check(script: &str, engines: &[Engine], args: &[&str]) {
         tap.canonicalize().unwrap().display()
     );
     let node = Node::start(&["node.memory.bytes=536870912", &programs]);
+    let broker = Mosquitto::start("");
     let mut surroundings = json!({
+        "mqtt": broker.url(),
         "pid": node.pid(),
         "folder": node.folder(),
         "postgres": node.postgres,
