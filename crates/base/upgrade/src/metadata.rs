@@ -13,6 +13,9 @@ pub const FORMAT_OF_0_4: u32 = 4;
 /// today's spelling, a row would get a second key.
 pub const PADDED_KEYS: &str = "millstream.paddedKeys";
 
+/// Keyword in the schema of a table of format 1, whose topic has no option `sql.table`.
+pub const OLD_TABLE: &str = "millstream.oldTable";
+
 /// Returns the format of the records in a checkpoint of a bucket with this format.
 #[must_use]
 pub const fn format_in_bucket(bucket_format: u32) -> u32 {
@@ -45,6 +48,12 @@ pub fn convert(format: u32, records: &mut Value) {
             && has_time_in_key(text)
         {
             *text = text.replacen('{', &format!("{{\"{PADDED_KEYS}\":true,"), 1);
+        }
+        if let Some(Value::String(text)) = record.pointer_mut("/schema.1/text")
+            && format == 1
+            && text.contains(r#""millstream.primaryKey":["#)
+        {
+            *text = text.replacen('{', &format!("{{\"{OLD_TABLE}\":true,"), 1);
         }
         let kind = record["deployment.1"]["kind"].as_str().map(str::to_owned);
         if let Some((kind, stored)) = kind.zip(record.pointer_mut("/deployment.1/value")) {
@@ -147,6 +156,9 @@ mod tests {
             let text = records[0]["schema.1"]["text"].as_str().unwrap();
             if is_padded {
                 schema[PADDED_KEYS] = true.into();
+            }
+            if format == 1 {
+                schema[OLD_TABLE] = true.into();
             }
             assert_eq!(serde_json::from_str::<Value>(text).unwrap(), schema);
         }

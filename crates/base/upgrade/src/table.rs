@@ -22,7 +22,7 @@ pub struct Marks<'a> {
 pub fn key(marks: &Marks<'_>) -> Option<Vec<String>> {
     let option = |name: &str| marks.options.get(name).map_or("", String::as_str);
     let is_compacted = option("cleanup.policy").contains("compact");
-    if option("sql.table") == "true" {
+    if option("sql.table") == "true" || is_of_format_1(marks) {
         return names(
             &newest(&marks.value_schemas, "millstream.primaryKey")?["millstream.primaryKey"],
         );
@@ -35,6 +35,16 @@ pub fn key(marks: &Marks<'_>) -> Option<Vec<String>> {
         return names(&schema["required"]);
     }
     None
+}
+
+/// Returns whether `CREATE TABLE` has made a topic before it set the option `sql.table`.
+#[must_use]
+pub fn is_of_format_1(marks: &Marks<'_>) -> bool {
+    let policy = marks.options.get("cleanup.policy");
+    newest(&marks.value_schemas, crate::metadata::OLD_TABLE).is_some_and(|schema| {
+        names(&schema["millstream.primaryKey"]).is_none()
+            || policy.is_some_and(|it| it.contains("compact"))
+    })
 }
 
 /// Level 7: returns whether a table has the compaction lag that its source has set, which its history

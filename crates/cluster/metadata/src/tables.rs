@@ -86,12 +86,19 @@ pub(crate) fn declare_earlier<'a>(
                 .iter()
                 .any(|it| topic.name.starts_with(it.as_str())),
         };
-        if let Some(key) = views.remove(&*topic.name).or_else(|| table::key(&marks)) {
+        let mut declare = |name: &str, value: String| {
             records.push(Record::TopicConfig(TopicConfigRecord {
                 topic: topic.id,
-                name: PRIMARY_KEY.to_owned(),
-                value: Some(primary_key_option(&key)),
+                name: name.to_owned(),
+                value: Some(value),
             }));
+        };
+        let of_view = views.remove(&*topic.name);
+        if of_view.is_none() && table::is_of_format_1(&marks) {
+            declare(SQL_TABLE, "true".to_owned());
+        }
+        if let Some(key) = of_view.or_else(|| table::key(&marks)) {
+            declare(PRIMARY_KEY, primary_key_option(&key));
         }
     }
     records

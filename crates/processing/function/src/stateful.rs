@@ -28,6 +28,7 @@ use millstream_task::{
     StatefulPlan, Topics, committed_state, partition_of, stored_shards,
 };
 use millstream_types::ErrorKind;
+use millstream_upgrade::task::function_entry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,8 +85,10 @@ impl Summary {
         .to_string()
     }
 
+    /// A changelog of format 1 keeps its old summaries until a compaction.
     fn decode(bytes: &[u8]) -> Result<Self, Error> {
-        serde_json::from_slice(bytes).map_err(|_| unreadable())
+        let (_, present) = function_entry((SUMMARY.to_vec(), Some(bytes.to_vec())));
+        serde_json::from_slice(&present.unwrap_or_default()).map_err(|_| unreadable())
     }
 
     /// Returns the error of a generation that would lose the state or misread it.

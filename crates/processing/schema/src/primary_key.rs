@@ -4,6 +4,7 @@
 use crate::text::Json;
 use crate::{Error, SchemaLookup, SchemaType, value_subject};
 use millstream_types::{SQL_TABLE, primary_key_columns};
+use millstream_upgrade::metadata::OLD_TABLE;
 use serde_json::Value;
 
 /// Keyword with the columns of the key in a `CREATE TABLE`. The list is empty without a key.
@@ -15,10 +16,14 @@ pub fn primary_key(topic: &str, schemas: &dyn SchemaLookup) -> Vec<String> {
     let Some(options) = schemas.topic_options(topic) else {
         return key_in_schema(topic, schemas);
     };
+    let is_of_format_1 = || {
+        (options.get("cleanup.policy")).is_some_and(|it| it.contains("compact"))
+            && keyword(topic, OLD_TABLE, schemas).is_some()
+    };
     match options.get(millstream_types::PRIMARY_KEY) {
         Some(option) => primary_key_columns(option),
         // A cluster can store the option only when all its nodes know it.
-        None if options.get(SQL_TABLE).is_some_and(|it| it == "true") => {
+        None if options.get(SQL_TABLE).is_some_and(|it| it == "true") || is_of_format_1() => {
             key_in_schema(topic, schemas)
         }
         None => Vec::new(),

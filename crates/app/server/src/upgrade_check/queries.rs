@@ -11,7 +11,7 @@ use millstream_metadata::{DeploymentKey, Topic};
 use millstream_record::{Batch, Columns};
 use millstream_sql::objects::PlainViewSpec;
 use millstream_sql::{
-    Engine, EngineConfig, Limits, Meaning, NoSystem, Request, Session, StreamKind,
+    Engine, EngineConfig, Limits, Meaning, NoSystem, Request, Session, StreamKind, quoted,
 };
 use millstream_task::{Deployment, Error, Fate, Kind, StatefulPlan, StoredState, Work};
 use millstream_txn::{Marker, Outcome};
@@ -63,10 +63,7 @@ impl<'a> Queries<'a> {
                 let spec = AlertSpec::deserialize(&value["spec"]).ok()?;
                 self.query(spec.query(), spec.meaning).await
             }
-            SAVED_VIEW => {
-                let spec = PlainViewSpec::deserialize(value).ok()?;
-                self.query(&spec.query, spec.meaning).await
-            }
+            SAVED_VIEW => (self.view(&key.name, PlainViewSpec::deserialize(value).ok()?)).await,
             _ => return None,
         };
         Some(checked.unwrap_or_else(|error| match error.kind {
@@ -87,6 +84,13 @@ impl<'a> Queries<'a> {
         };
         self.session.columns(request).await?;
         Ok((Verdict::Continues, "its SQL plans".to_owned()))
+    }
+
+    /// Only a reader of a view checks the names of its columns.
+    async fn view(&self, name: &str, spec: PlainViewSpec) -> Result<Finding, Error> {
+        self.query(&spec.query, spec.meaning).await?;
+        let reader = format!("SELECT * FROM {}", quoted(name));
+        self.query(&reader, Meaning::CURRENT).await
     }
 
     async fn stream(&self, deployment: &Deployment) -> Result<Finding, Error> {

@@ -294,7 +294,8 @@ impl StatefulOperator for StatefulFunction {
         match key.strip_prefix(STATE) {
             Some(key) => self.store.restore(key, value),
             None if key == SUMMARY => {
-                self.committed = Summary::decode(value.unwrap_or_default())?;
+                // A conversion deletes each entry before it writes the new one.
+                self.committed = value.map(Summary::decode).transpose()?.unwrap_or_default();
                 Ok(())
             }
             None if key.starts_with(DEADLINE) => Ok(()),
