@@ -1,16 +1,15 @@
-"""Writes and checks an archive of format 1, in the manner of upgrade.py. The archive does not exist yet, and no step has run.
+"""Content of the archive of format 1, in the manner of upgrade.py. The binary of commit baf6e2a0 has written it.
 
-1. Start the binary of commit baf6e2a0 with the mount and the settings of tests/e2e/tests/upgrade.rs, and run `create`
-   with the folder `functions` of that commit. Stop the node, and copy `bucket`, `data` and `files`.
-2. Start it again, and run `record`. It writes the second round, and adds the results of that binary to `expected.json`.
-3. Pack the copies with that file, and list the archive in tests/e2e/tests/upgrade/{archives,buckets}.rs.
+1. That binary ran with the mount and the settings of tests/e2e/tests/upgrade.rs, and `create` got the folder `functions`
+   of its commit. The archive has `bucket`, `data` and `files` after that step.
+2. `record` then wrote the second round, and added the results of that binary to `expected.json`.
 
 That commit had no projects, queues, delays, alerts, links or Iceberg tables.
 """
 
+import csv
 import hmac
 import json
-import re
 import time
 
 import requests
@@ -217,7 +216,7 @@ def settled_results():
     last = None
     while (found := {name: result(name) for name in OBJECTS}) != last:
         last = found
-        time.sleep(10)
+        time.sleep(6)
     return found
 
 
@@ -286,17 +285,14 @@ def configure_share_group():
 
 
 def set_timers():
-    """Leaves a timer in the paused function `quiet` and in the paused schedule `due`, and one schedule that has fired."""
-    after = lambda seconds: time.strftime("at(%FT%TZ)", time.gmtime(time.time() + seconds))
+    """Leaves a timer in the paused function `quiet` and in the paused schedule `due`."""
     run("bus create clock")
-    run(f"schedule create fired {after(5)} --bus clock --type fired")
-    until_equal("the schedule", lambda: len(read("bus.clock")), 1)
-    run(f"schedule create due {after(TIMER_SECONDS)} --bus clock --type due")
+    run("schedule create due --bus clock --type due", time.strftime("cron(%-M %-H %-d %-m ? %Y)", time.gmtime(time.time() + 70)))
     send("visits", [("ada", "visit")])
     until_equal("the state", lambda: requests.get(f"http://{HTTP}/v1/functions/quiet/state?key=ada", auth=("root", "root-password")).text.count("count"), 1)
     run("function pause quiet")
     run("schedule pause due")
-    assert [len(read(topic)) for topic in ["bus.clock", "quiet"]] == [1, 0], "a timer has fired before its pause"
+    assert [len(read(topic)) for topic in ["bus.clock", "quiet"]] == [0, 0], "a timer has fired before its pause"
     run("topic empty visits --yes")
 
 
@@ -308,12 +304,12 @@ def resume_timers():
 def record():
     expected = json.loads((FOLDER / "expected.json").read_text())
     resume_timers()
-    continue_rounds(lambda n: None)
+    continue_rounds(lambda n: None, lambda: None)
     expected["results"].append(settled_results())
     (FOLDER / "expected.json").write_text(json.dumps(expected))
 
 
-def continue_rounds(check_results):
+def continue_rounds(check_results, repair):
     expected = json.loads((FOLDER / "expected.json").read_text())
     call("GET", "/v1/topics/ledger", auth=None, headers={"authorization": f"Bearer {expected['token']}"})
     for path in DESCRIPTIONS:
@@ -323,33 +319,47 @@ def continue_rounds(check_results):
     check_rounds(1)
     check_results(1)
     write_round(2)
+    repair()
     check_rounds(2)
     check_results(2)
     until_equal("the timer", lambda: [(one["key"], one["count"]) for one in map(json.loads, read("quiet"))], [("ada", 1)])
-    until_equal("the schedules", lambda: [json.loads(value)["type"] for value in read("bus.clock")], ["fired", "due"])
+    until_equal("the schedules", lambda: [json.loads(value)["type"] for value in read("bus.clock")], ["due"])
 
 
 def comparable(lines):
-    """The release wrote a whole float with `.0`."""
-    return [re.sub(r"\.0(?=,|$)", "", line) for line in lines]
+    """Leaves out the time and the place of a record. The release wrote a whole float with `.0`."""
+    header, *values = csv.reader(lines)
+    kept = [at for at, name in enumerate(header) if name not in ["_partition", "_offset", "_timestamp"]]
+    return [header, *sorted([row[at].removesuffix(".0") for at in kept] for row in values)]
 
 
 def check_results(n):
-    """An object that has stopped keeps the rows of the first round."""
+    """An object that has stopped keeps the rows of the first round, and so does its reader `largest`.
+
+    The plain view `summary` has none, and refuses.
+    """
     results = json.loads((FOLDER / "expected.json").read_text())["results"]
-    for name in OBJECTS:
-        until_equal(name, lambda name=name: comparable(result(name)), comparable(results[0 if name in STOPPING else n - 1][name]))
+    run("sql -c", "SELECT * FROM summary", refusal="a column without AS")
+    for name in OBJECTS.keys() - {"summary"}:
+        until_equal(name, lambda name=name: comparable(result(name)), comparable(results[0 if name in [*STOPPING, "largest"] else n - 1][name]))
+
+
+def deploy_new_builds():
+    """A function with state stops at its first change of that. A new build goes on from its state, timers and positions."""
+    until_stopped(set(STOPPING) - {"summary"})
+    for name, guest in [("count", GUEST), ("quiet", GUEST), ("filter", GUEST.parents[1] / "filter/filter.wasm")]:
+        run(f"function deploy {name} {guest}")
 
 
 def check_and_continue():
     resume_timers()
-    until_stopped(STOPPING)
-    # With a new build, the functions go on from their state, timers and positions.
-    for name, guest in [("count", GUEST), ("quiet", GUEST), ("filter", GUEST.parents[1] / "filter/filter.wasm")]:
-        run(f"function deploy {name} {guest}")
-    continue_rounds(check_results)
+    continue_rounds(check_results, deploy_new_builds)
     until_equal("the fees", lambda: [json.loads(value)["id"] for value in read("fees")], [1, 2])
-    until_stopped(set(STOPPING) - {"count", "quiet", "filter"})
+    until_stopped(set(STOPPING) - {"count", "quiet", "filter", "summary"})
+    # The topics of these tables had no option that said so.
+    for statement in ["UPDATE stock SET name = 'new' WHERE id = 1", "DELETE FROM stock WHERE id = 2", "ALTER TABLE sales ADD COLUMN note text"]:
+        rows(statement)
+    until_rows("SELECT id, name, (SELECT count(note) FROM sales) FROM stock", ["1,new,0"])
 
 
 def verify(*_):

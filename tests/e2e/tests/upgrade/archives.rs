@@ -18,6 +18,15 @@ pub struct Archive {
     stops: &'static [&'static str],
 }
 
+const FORMAT_1: Archive = Archive {
+    file: "format-1.tar.zst",
+    sha256: "bf6446b34449382dfeccf3f90a55389a5d23a6629222aa837d4e894694841a77",
+    script: "upgrade_format_1.py",
+    stops: &[
+        "count", "counted", "doubled", "filter", "minutes", "named", "quiet", "sessions",
+        "summary", "sums", "totals", "unnamed",
+    ],
+};
 pub const OF_0_1: Archive = Archive {
     file: "0.1.0.tar.zst",
     sha256: "725c0edc10a581e35a281b4cd1f2e13c8c63276af5ae98a4d38d452e2635dc15",
@@ -69,6 +78,7 @@ macro_rules! archives {
 }
 
 archives! {
+    format_1_continues: FORMAT_1,
     release_0_1_continues: OF_0_1,
     changed_views_continue: CHANGED_VIEWS,
     original_forms_continue: ORIGINAL_FORMS,

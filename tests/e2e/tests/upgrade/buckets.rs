@@ -12,7 +12,8 @@ use std::time::Duration;
 const WAIT: Duration = Duration::from_secs(120);
 const FAST: [&str; 2] = ["tier.interval.ms=50", "tier.backup.interval.ms=100"];
 /// An archive, one of its tiered topics, and the number of committed records there.
-const CASES: [(&str, &str, usize); 3] = [
+const CASES: [(&str, &str, usize); 4] = [
+    ("format-1", "cold", 1),
     ("0.1.0", "cold", 1),
     ("0.2.0", "cold", 1),
     ("0.3.0", "paged", 130),
