@@ -87,8 +87,12 @@ impl Summary {
 
     /// A changelog of format 1 keeps its old summaries until a compaction.
     fn decode(bytes: &[u8]) -> Result<Self, Error> {
-        let (_, present) = function_entry((SUMMARY.to_vec(), Some(bytes.to_vec())));
-        serde_json::from_slice(&present.unwrap_or_default()).map_err(|_| unreadable())
+        let converted = |_| {
+            let (_, present) = function_entry((SUMMARY.to_vec(), Some(bytes.to_vec())));
+            serde_json::from_slice(&present.unwrap_or_default())
+        };
+        let summary = serde_json::from_slice(bytes).or_else(converted);
+        summary.map_err(|_| unreadable())
     }
 
     /// Returns the error of a generation that would lose the state or misread it.
