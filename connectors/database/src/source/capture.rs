@@ -3,7 +3,7 @@
 
 use super::doubt::{ARCHIVE, Doubt, RESTARTED, REWRITTEN};
 use super::layout::Layout;
-use super::outline::hash;
+use super::outline::{Outline, hash};
 use super::position::{Coverage, Hold, Stage, TablePosition};
 use super::schemas::{Schemas, left_out, renamed};
 use super::{Column, Database, Format, Scope, Table, TableName};
@@ -90,6 +90,10 @@ impl Capture {
         let mut written = None;
         let mut position = match opening.stored {
             Some(stored) if stored.topic_id == topic_id => stored,
+            // Format 1 has no id, and takes an empty topic for a new one.
+            Some(stored) if stored.topic_id.is_empty() && !is_empty(context, output).await? => {
+                TablePosition { topic_id, ..stored }
+            }
             stored => {
                 let has_records = existing.is_some() && !is_empty(context, output).await?;
                 written = (!has_records).then(HashSet::new);
@@ -204,6 +208,11 @@ impl Capture {
         let is_of_0_1 = !is_new && self.position.key_shape == 0;
         let is_stale = self.adopt::<D>(context, scope, table).await?;
         let position = &mut self.position;
+        // Format 1 has stored nothing that these could be compared with.
+        if is_of_0_1 && position.revision == (0, 0) && position.outline == Outline::default() {
+            position.revision = revision;
+            position.outline.update(&parts);
+        }
         position.excluded = excluded;
         position.excluded_ids = excluded_ids;
         let mut doubts = position.outline.update(&parts);
@@ -346,7 +355,10 @@ impl Capture {
         let registered = registered.as_ref().map(|schema| schema.text.as_str());
         let schemas = Schemas::new(&table, self.format, D::NAME, registered);
         schemas.register(context, &self.topic, scope).await?;
-        let mut shape = self.shape(&table, scope, D::LOGS_DDL);
+        let excluded = Vec::from_iter(scope.excluded(&self.name));
+        let listed = if D::LOGS_DDL { &excluded[..] } else { &[] };
+        let mut shape = self.shape(&table, &format!(" {listed:?}"), D::LOGS_DDL);
+        let of_format_1 = (excluded.is_empty()).then(|| self.shape(&table, "", D::LOGS_DDL));
         // The statement that drops a column starts no snapshot, so a new session must notice it.
         if D::LOGS_DDL && !table.key.is_empty() {
             shape = schemas
@@ -358,7 +370,7 @@ impl Capture {
             Some(old) => {
                 schemas.reuses_name() || rows_may_differ(old, &table, &self.position.unregistered)
             }
-            None => self.position.shape != shape,
+            None => self.position.shape != shape && Some(self.position.shape) != of_format_1,
         };
         let key = Vec::from_iter(table.key_columns().map(|it| (&it.name, &it.native)));
         let key_shape = hash(&format!("{} {key:?}", self.format.name()));
@@ -378,14 +390,13 @@ impl Capture {
     }
 
     /// Hashes all that determines the records of a table.
-    fn shape(&self, table: &Table, scope: &Scope, logs_ddl: bool) -> u64 {
+    fn shape(&self, table: &Table, excluded: &str, logs_ddl: bool) -> u64 {
         let mut text = format!(
-            "{} {} {} {:?} {:?}",
+            "{} {} {} {:?}{excluded}",
             self.topic,
             self.format.name(),
             table.id,
             if logs_ddl { &[][..] } else { &table.key },
-            Vec::from_iter(scope.excluded(&self.name).filter(|_| logs_ddl)),
         );
         for column in table.columns.iter().filter(|_| !logs_ddl) {
             text += &format!("\n{} {} {}", column.id, column.name, column.native);

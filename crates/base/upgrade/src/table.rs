@@ -47,6 +47,24 @@ pub fn is_of_format_1(marks: &Marks<'_>) -> bool {
     })
 }
 
+/// Returns the `millstream.compare` of a captured column without an encoding, which format 1 did not
+/// register. `kind` is its `millstream.type`. An enum or an extension's type has left no trace.
+#[must_use]
+pub fn comparison(database: &str, kind: &str, native: &str) -> Option<&'static str> {
+    Some(match (database, kind, native.split(['(', '[']).next()?) {
+        ("postgres" | "mysql", "numeric", _) => "number",
+        ("postgres", "uuid", _) => "uuid",
+        ("postgres", "time", _) => "time",
+        ("mysql", "uuid", _) => "unordered-uuid",
+        ("mysql", "time", _) => "duration",
+        (_, _, "" | "text" | "character varying" | "name" | "bit" | "bit varying") => return None,
+        ("postgres", "text", "character" | "bpchar") => "padded",
+        ("postgres", "text", "inet" | "cidr" | "macaddr" | "macaddr8" | "tsvector") => "canonical",
+        ("postgres", "text", _) => "opaque",
+        _ => return None,
+    })
+}
+
 /// Level 7: returns whether a table has the compaction lag that its source has set, which its history
 /// replaces. A topic that a user has declared to be no table keeps the lag.
 #[must_use]

@@ -356,3 +356,29 @@ fn only_a_decoder_that_refuses_rounding_refuses_long_numbers() {
         }
     }
 }
+
+#[test]
+fn captured_columns_of_format_1_compare_as_in_their_database() {
+    for (database, kind, native, expected) in [
+        ("postgres", "numeric", "numeric", "number"),
+        ("postgres", "uuid", "uuid", "uuid"),
+        ("postgres", "time", "time(3) without time zone", "time"),
+        ("postgres", "text", "character(3)", "padded"),
+        ("postgres", "text", "inet", "canonical"),
+        ("postgres", "text", "point", "opaque"),
+        ("postgres", "text", "character varying(3)", ""),
+        ("postgres", "text", "text", ""),
+        ("mysql", "numeric", "decimal(65,2)", "number"),
+        ("mysql", "time", "time", "duration"),
+        ("mysql", "text", "char(3)", ""),
+        ("mongodb", "uuid", "uuid", ""),
+    ] {
+        let column =
+            json!({"type": ["string"], "millstream.type": kind, "millstream.native": native});
+        let schema =
+            json!({"millstream.database": database, "type": "object", "properties": {"a": column}});
+        let (table, _) = table(&schema);
+        let found = millstream_schema::Comparison::of(&table.fields()[0].arrow());
+        assert_eq!(found.map_or("", |it| it.name()), expected, "{native}");
+    }
+}

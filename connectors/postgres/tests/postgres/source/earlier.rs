@@ -38,9 +38,26 @@ async fn a_position_of_0_1_goes_on_without_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_source_of_format_1_keeps_its_slot_and_loses_no_change() {
+async fn a_source_of_format_1_keeps_its_slot_and_has_each_change_once() {
     let pipeline = Pipeline::new("format_1", ITEMS);
-    pause_with(&pipeline, "shape copied stage").await;
+    pause_with(&pipeline, "table_id copied stage").await;
+    let topic = pipeline.topic("t");
+    let with_shape = |mut position: Value| {
+        let table = &mut position["tables"]["public.t"];
+        let id = table.as_object_mut().unwrap().remove("table_id").unwrap();
+        let text = format!("{topic} row {id} [0]\n1 id integer\n2 name text");
+        let fnv = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        });
+        table["shape"] = json!(fnv >> 12);
+        Ok(position)
+    };
+    let key = pipeline.key();
+    pipeline
+        .host
+        .edit_positions(&key, with_shape)
+        .await
+        .unwrap();
     let is_idle = || pipeline.sql(&format!("SELECT active {SLOTS}")) == "f";
     pipeline.until("the slot is idle", is_idle).await;
     let slot = pipeline.sql(&format!("SELECT slot_name {SLOTS}"));
@@ -52,7 +69,9 @@ async fn a_source_of_format_1_keeps_its_slot_and_loses_no_change() {
     pipeline.sql("UPDATE t SET name = 'c' WHERE id = 1; DELETE FROM t WHERE id = 2");
     pipeline.resume().await;
     pipeline.until_equal("t").await;
+    pipeline.until_streaming().await;
     let values = pipeline.values("t");
+    assert_eq!(values.len(), 5, "no row is copied again: {values:?}");
     assert!(values.iter().any(|row| row["name"] == "only in the log"));
     assert_eq!(pipeline.sql(&format!("SELECT slot_name {SLOTS}")), slot);
 }

@@ -135,6 +135,17 @@ impl<'a> Walk<'a> {
         }
     }
 
+    fn comparison(&self, property: &'a Json) -> Option<&'a str> {
+        let text = |schema: &'a Json, keyword| schema.get(keyword).and_then(Json::as_str);
+        let item = property.get("items").unwrap_or(property);
+        text(property, Comparison::KEYWORD).or_else(|| {
+            let database = text(&self.parsed.root, "millstream.database")?;
+            let native = text(property, keyword::NATIVE)?;
+            millstream_upgrade::table::comparison(database, source_type(item), native)
+                .filter(|_| item.get(keyword::ENCODING).is_none())
+        })
+    }
+
     /// Collects the properties of an object and of all parts of its `allOf`.
     fn collect(
         &mut self,
@@ -168,11 +179,10 @@ impl<'a> Walk<'a> {
         for (name, property) in schema.get("properties").map_or(&[][..], Json::members) {
             self.fields += 1;
             let Typed { shape, nullable } = self.shape(property, document);
-            let comparison = property.get(Comparison::KEYWORD).and_then(Json::as_str);
             let field = FieldShape {
                 nullable,
                 is_encoded: is_encoded(property),
-                comparison: comparison.and_then(Comparison::parse),
+                comparison: self.comparison(property).and_then(Comparison::parse),
                 ..FieldShape::new(name, shape).with_kind(declared(property))
             };
             match fields.iter_mut().find(|field| field.name == *name) {
