@@ -59,7 +59,8 @@ pub async fn plan_statement(
     syntax::scalar_tables::rewrite(&mut statement, state);
     let joined = names::resolve(state, &mut statement, true).await?;
     let is_sharing = sharing::is_on(state.config_options());
-    syntax::standard_sql(&mut statement).map_or(Ok(()), |sql| syntax::rewrite(sql, is_sharing))?;
+    let meaning = Semantics::meaning_in(state);
+    syntax::standard_sql(&mut statement).map_or(Ok(()), |sql| syntax::rewrite(sql, meaning))?;
     syntax::time_series::rewrite(&mut statement);
     names::repeated::rewrite(&mut statement, &joined);
     names::labels::rewrite(&mut statement);
@@ -68,7 +69,7 @@ pub async fn plan_statement(
         if is_sharing {
             chains::flatten(sql);
             stubs::hide_nested_cases(sql);
-            stubs::wide::mark(sql, Semantics::meaning_in(state));
+            stubs::wide::mark(sql, meaning);
         }
         stubs::rewrite(sql)?;
     }
@@ -79,7 +80,7 @@ pub async fn plan_statement(
     let plan = binder.statement(unbound, targets)?;
     result_types::check(plan.schema().fields())?;
     let plan = map_with_shared(plan, lateral::rewrite)?;
-    subqueries::check(&plan, Semantics::meaning_in(state))?;
+    subqueries::check(&plan, meaning)?;
     Ok(Planned {
         plan: map_with_shared(plan, |plan| {
             subqueries::rewrite(as_of::expand(plan, state)?, is_sharing)
@@ -101,7 +102,7 @@ pub(crate) fn unbound_expression(
     state: &SessionState,
 ) -> Result<Expr> {
     let is_sharing = sharing::is_on(state.config_options());
-    syntax::rewrite(&mut expr, is_sharing)?;
+    syntax::rewrite(&mut expr, Semantics::meaning_in(state))?;
     stubs::rewrite(&mut expr)?;
     if is_sharing {
         stubs::hide_nested_cases(&mut expr);

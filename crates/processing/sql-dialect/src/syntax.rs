@@ -19,16 +19,19 @@ pub(crate) mod time_series;
 pub(crate) mod time_windows;
 pub(crate) mod using;
 
+use crate::names::output::expr_name;
 use crate::set_returning::call_with;
+use crate::sharing::volatile::copied_random;
 use crate::statement::{identifier, unsupported};
 use crate::walk::{walk_expressions, walk_mut};
 use crate::{Error, SqlState};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LimitClause,
-    OrderByKind, Query, Select, SetExpr, Statement as Sql, TableFactor, Value, Visit, VisitMut,
-    VisitorMut,
+    BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
+    Ident, LimitClause, OrderByKind, Query, Select, SetExpr, Statement as Sql, TableFactor, Value,
+    Visit, VisitMut, VisitorMut,
 };
+use millstream_upgrade::Meaning;
 use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -38,13 +41,16 @@ const MATCHED_BYTES_MAX: usize = 4_000;
 /// Maximum length of the row that `IN (SELECT ...)` copies for each of its tests.
 const TESTED_ROW_BYTES_MAX: usize = 1_000;
 
-pub(crate) fn rewrite(tree: &mut (impl Visit + VisitMut), is_sharing: bool) -> Result<(), Error> {
+pub(crate) fn rewrite(tree: &mut (impl Visit + VisitMut), meaning: Meaning) -> Result<(), Error> {
+    if meaning >= Meaning::SINGLE_CALLS {
+        walk_expressions(&*tree, check_random).continue_ok()?;
+    }
     let columns = column_names(&*tree);
     let error = walk_mut(
         tree,
         &mut Rewriter {
             columns,
-            is_sharing,
+            is_sharing: meaning >= Meaning::SHARED_PLANS,
         },
     )
     .break_value();
@@ -221,9 +227,9 @@ impl VisitorMut for Rewriter {
     }
 }
 
-/// Refuses a long operand that the passes would copy. Those inside it have been copied already.
-fn check_repeated(expr: &Expr) -> Result<(), Error> {
-    let (operand, limit) = match expr {
+/// Returns the left side that a rewrite copies for each of its tests, and its maximum length.
+fn copied_operand(expr: &Expr) -> Option<(&Expr, usize)> {
+    Some(match expr {
         Expr::InSubquery { expr, .. } if row_values::fields(expr).is_some() => {
             (expr, TESTED_ROW_BYTES_MAX)
         }
@@ -237,7 +243,39 @@ fn check_repeated(expr: &Expr) -> Result<(), Error> {
         {
             (expr, MATCHED_BYTES_MAX)
         }
-        _ => return Ok(()),
+        _ => return None,
+    })
+}
+
+/// Refuses a random value in an operand that a rewrite copies, because its copies would differ.
+/// PostgreSQL copies the row before `IN (list)` too.
+fn check_random(expr: &Expr) -> ControlFlow<Error> {
+    use BinaryOperator::{Gt, GtEq, Lt, LtEq};
+    let copied = match expr {
+        Expr::BinaryOp {
+            left,
+            op: Lt | LtEq | Gt | GtEq,
+            ..
+        } if row_values::fields(left).is_some() => Some(expr),
+        _ => copied_operand(expr).map(|(operand, _)| operand),
+    };
+    let Some(copied) = copied else {
+        return ControlFlow::Continue(());
+    };
+    walk_expressions(copied, |part| match expr_name(part).as_deref() {
+        Some("random" | "gen_random_uuid" | "uuid") if matches!(part, Expr::Function(_)) => {
+            ControlFlow::Break(copied_random(
+                "in a compared row, or before LIKE ANY or LIKE ALL",
+            ))
+        }
+        _ => ControlFlow::Continue(()),
+    })
+}
+
+/// Refuses a long operand that the passes would copy. Those inside it have been copied already.
+fn check_repeated(expr: &Expr) -> Result<(), Error> {
+    let Some((operand, limit)) = copied_operand(expr) else {
+        return Ok(());
     };
     let value = operand.to_string().len();
     if value <= limit {

@@ -131,6 +131,8 @@ impl Binder<'_> {
         // With this weight, a node that repeats the call is shared too.
         if let Some(call) = SharedExpression::call(&value.expr, GROWTH_MAX * nodes, &place)? {
             value.expr = call;
+        } else if repeats_call {
+            volatile::check_unshared(&value.expr)?;
         }
         if exceeds(weight(&value.expr), UNSHARED_GROWTH_MAX)
             || subqueries(&value.expr) > nodes + SUBQUERY_COPIES_MAX

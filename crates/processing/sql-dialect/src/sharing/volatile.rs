@@ -2,7 +2,9 @@
 //! call gets a number. An expression in which a number repeats is shared, and so makes that call once.
 
 use super::expression::{SharedExpression, uses};
+use crate::Error;
 use crate::opaque_filters::OPAQUE;
+use crate::statement::unsupported;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Expr, lit};
@@ -36,6 +38,31 @@ pub(crate) fn is_repeated(expr: &Expr) -> Result<bool> {
             _ => false,
         })
     })
+}
+
+/// Refuses an expression that cannot be shared, if `coalesce` would test one random value and return
+/// another.
+pub(crate) fn check_unshared(expr: &Expr) -> Result<()> {
+    let is_random = |part: &Expr| {
+        Ok(part.is_volatile_node()
+            && matches!(part, Expr::ScalarFunction(it) if it.args.is_empty()))
+    };
+    let is_copied = expr.exists(|part| match part {
+        Expr::ScalarFunction(call) if call.name() == "coalesce" => {
+            let mut tested = call.args.iter().rev().skip(1);
+            tested.try_fold(false, |found, arg| Ok(found || arg.exists(is_random)?))
+        }
+        _ => Ok(false),
+    })?;
+    if is_copied {
+        return Err(copied_random("in coalesce, beside a correlated subquery").into());
+    }
+    Ok(())
+}
+
+pub(crate) fn copied_random(place: &str) -> Error {
+    let instead = "select the value as a column of a subquery, and name that column";
+    unsupported(&format!("a random value {place}"), instead)
 }
 
 /// A volatile shared expression has the numbers in its body.
