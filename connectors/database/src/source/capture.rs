@@ -190,11 +190,8 @@ impl Capture {
                     .insert(format!("{} to {}", before.name, now.name), None);
             }
         }
-        if let Some(moved) = self
-            .catalog
-            .as_ref()
-            .and_then(|it| moved_column(&it.table, &table))
-        {
+        let known = self.catalog.as_ref();
+        if let Some(moved) = known.and_then(|it| moved_column(&it.table, &table)) {
             self.position.renamed.insert(moved, None);
         }
         table.renamed.clone_from(&self.position.renamed);
