@@ -89,15 +89,15 @@ const JOBS = {
   async 'a request fails later'() {
     failing = undefined
     await each(PAGES, async (path) => {
-      failing = undefined
       await user.state('current')
       await user.main.locator('[aria-busy]').first().waitFor({ state: 'detached' })
       failing = /./
       await user.state('out-of-date')
       await user.see(/It shows data of \d{4}-/)
       if (path === 'topics') await user.pictures('out of date')
+      // The next page must not begin with a failure.
+      failing = undefined
     })
-    failing = undefined
     await user.state('current')
   },
   async 'a user lacks the right'() {
