@@ -32,6 +32,7 @@ mod eventbridge;
 mod expansion;
 mod function_state;
 mod function_uses;
+mod indexes;
 mod kafka_cli;
 mod kafka_format;
 mod kafka_sink;

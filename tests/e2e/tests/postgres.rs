@@ -105,15 +105,48 @@ fn psql_describes_and_queries_topics() {
     );
 }
 
-#[test]
-fn kept_lookups_answer_as_the_planner_does() {
+/// Runs a script on a node with the administrator `root` and the user `ann`.
+fn script_with_users(name: &str) {
     let node = Node::start(&["sasl.users=root:secret,ann:secret", "super.users=User:root"]);
-    let mut script = python(&clients_folder().join("python"), &node, "key_lookups.py");
+    let mut script = python(&clients_folder().join("python"), &node, name);
     script.envs([
         ("MILLSTREAM_USER", "root"),
         ("MILLSTREAM_PASSWORD", "secret"),
     ]);
     run_program(script.env("MILLSTREAM_BINARY", binary()), "");
+}
+
+#[test]
+fn kept_lookups_answer_as_the_planner_does() {
+    script_with_users("key_lookups.py");
+}
+
+#[test]
+fn kept_plans_answer_as_fresh_ones_do() {
+    script_with_users("kept_plans.py");
+}
+
+#[test]
+fn migrations_create_and_drop_indexes() {
+    script_with_users("index_statements.py");
+}
+
+#[test]
+fn queries_by_an_index_equal_postgres() {
+    let database = oracle();
+    let url = database.url("c");
+    let mut node = Node::start(&[]);
+    let run = |node: &Node, step: &str| {
+        let mut script = python(&clients_folder().join("python"), node, "indexes.py");
+        run_program(script.args([&url, step]), "");
+    };
+    run(&node, "create");
+    for (round, seed) in millstream_testing::seeds(2).iter().enumerate() {
+        if round > 0 {
+            node.kill_and_restart();
+        }
+        run(&node, &seed.to_string());
+    }
 }
 
 #[test]

@@ -275,6 +275,44 @@ fn every_kind_is_applied_once_and_exported_to_another_cluster() {
     assert_eq!(shop.get("/v1/acls"), serde_json::json!([]));
 }
 
+#[test]
+fn an_index_is_applied_changed_exported_and_pruned() {
+    const TABLES: &str = "CREATE TABLE stock (id bigint PRIMARY KEY, name text, n int);
+        CREATE MATERIALIZED VIEW names AS SELECT name, sum(n) AS n FROM stock GROUP BY name;";
+    let node = start_node();
+    let shop = Folder::new(&node, "shop");
+    let indexes = |folder: &Folder<'_>| {
+        let exported = folder.get("/v1/export");
+        let all = exported["objects"].as_array().unwrap().iter();
+        let indexes = all.filter(|one| one["kind"] == "index");
+        let mut statements =
+            Vec::from_iter(indexes.map(|one| one["spec"].as_str().unwrap().to_owned()));
+        statements.sort();
+        statements.join("; ").replace('"', "")
+    };
+    shop.declare("").write("sql/tables.sql", TABLES);
+    for columns in ["name", "n DESC, name"] {
+        let statements = format!(
+            "CREATE INDEX by_name ON stock ({columns}); CREATE INDEX largest ON names (n DESC)"
+        );
+        shop.write("sql/indexes.sql", &statements);
+        shop.expect("diff --exit-code", 3, &["index/by_name"]);
+        shop.converge("apply");
+        assert_eq!(indexes(&shop), statements);
+    }
+
+    let other = start_node();
+    let copy = Folder::new(&other, "copy");
+    shop.expect(&format!("export {}", copy.path.display()), 0, &[]);
+    copy.converge("apply");
+    assert_eq!(indexes(&copy), indexes(&shop));
+
+    shop.write("sql/indexes.sql", "CREATE INDEX ON stock (lower(name))");
+    shop.expect("apply", 1, &["no query could use it"]);
+    shop.write("sql/indexes.sql", "").converge("apply --prune");
+    assert_eq!(indexes(&shop), "");
+}
+
 /// The scenarios share a node, and have their own names.
 #[test]
 fn traps_and_bad_input_are_handled() {

@@ -18,6 +18,8 @@ impl<T: Read + Write + Send> Socket for T {}
 pub struct Connection {
     socket: Box<dyn Socket>,
     received: BytesMut,
+    /// How often each `SELECT` is sent. The last answer counts.
+    pub runs: usize,
 }
 
 /// An error response of the server.
@@ -34,6 +36,7 @@ impl Connection {
         let mut connection = Self {
             socket: Box::new(socket),
             received: BytesMut::new(),
+            runs: 1,
         };
         let mut request = BytesMut::new();
         let parameters = [("user", "postgres"), ("database", database)];
@@ -93,8 +96,18 @@ impl DB for Connection {
     fn run(&mut self, sql: &str) -> Result<DBOutput<Column>, SqlError> {
         let mut request = BytesMut::new();
         frontend::query(sql, &mut request).unwrap();
-        self.exchange(&request)
-            .unwrap_or_else(|error| panic!("the connection broke ({error}) in: {sql}"))
+        let only_reads = sql.starts_with("SELECT") && !sql.contains(" INTO ") && !sql.contains(';');
+        let mut left = if only_reads { self.runs } else { 1 };
+        loop {
+            let outcome = self.exchange(&request);
+            let outcome =
+                outcome.unwrap_or_else(|error| panic!("the connection broke ({error}) in: {sql}"));
+            left -= 1;
+            // An error ends a transaction.
+            if left == 0 || outcome.is_err() {
+                return outcome;
+            }
+        }
     }
 
     fn error_sql_state(error: &SqlError) -> Option<String> {

@@ -28,7 +28,18 @@ const ONLY_MILLSTREAM: &str = "only_millstream";
 
 #[test]
 fn files_pass_on_a_node() {
-    run_each(&files(), |script| {
+    run_on_nodes(1);
+}
+
+/// A worker keeps the plan of a statement at its second run.
+#[test]
+fn files_pass_with_kept_plans() {
+    run_on_nodes(3);
+}
+
+fn run_on_nodes(runs: usize) {
+    run_each(&files(), |mut script| {
+        script.runs = runs;
         let node = Node::start(&[]);
         let mut failures = script.run(Server::Node(&node));
         let log = node.log();

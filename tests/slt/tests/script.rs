@@ -30,6 +30,8 @@ pub struct Script {
     path: PathBuf,
     records: Vec<Record<Column>>,
     bless: bool,
+    /// See [`Connection::runs`].
+    pub runs: usize,
 }
 
 impl Script {
@@ -45,12 +47,18 @@ impl Script {
             path: path.to_owned(),
             records: records.map_err(|error| error.to_string())?,
             bless,
+            runs: 1,
         })
     }
 
     /// Runs all records, and returns a message for each that fails.
     pub fn run(mut self, server: Server<'_>) -> Vec<String> {
-        let mut runner = Runner::new(|| std::future::ready(Ok(server.connect())));
+        let runs = self.runs;
+        let mut runner = Runner::new(|| {
+            let mut connection = server.connect();
+            connection.runs = runs;
+            std::future::ready(Ok(connection))
+        });
         runner.add_label(server.label());
         // The default would ignore differences in white space.
         runner.with_normalizer(String::clone);

@@ -146,6 +146,7 @@ kinds! {
     MissedVersions "missed_versions" Warning "the topic NAME-late has these versions; correct or compute again the rows of their keys from their time on, and write versions earlier, or replace the statement by one with a longer lateness",
     DeletesDropped "deletes_dropped" Warning "a tombstone has only its key: partition by `_key` or by all columns of the input's key, or send a delete as a record with a value",
     KeyNotKept "key_not_kept" Warning "follow the message; after `reprocess`, `millstream connector snapshot SINK` fills the target of a sink again",
+    IndexUnavailable "index_unavailable" Warning "free space on the disk of this node, or drop the index",
     MessagesExpired "messages_expired" Warning "check that its workers run, or raise its retention with `millstream queue alter`",
 }
 

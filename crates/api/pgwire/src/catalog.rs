@@ -87,6 +87,10 @@ impl Frontend for PostgresFrontend {
         self.settings.save()
     }
 
+    fn search_path(&self) -> Vec<String> {
+        self.settings.schemas()
+    }
+
     fn findings(&self) -> Value {
         json!(*self.names.lock())
     }
@@ -102,9 +106,9 @@ impl Frontend for PostgresFrontend {
         statement: &mut Statement,
         state: &mut SessionState,
         relations: &Relations,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let Statement::Query(query) = statement else {
-            return Ok(());
+            return Ok(false);
         };
         *self.names.lock() = syntax::column_names(&query.body);
         let mut used = Rewriter {
@@ -136,7 +140,8 @@ impl Frontend for PostgresFrontend {
         if !used.tables.is_empty() {
             add_tables(state, &used.tables, &snapshot)?;
         }
-        functions::register(state, &used.functions, &Arc::new(snapshot))
+        let has_functions = functions::register(state, &used.functions, &Arc::new(snapshot))?;
+        Ok(used.tables.is_empty() && !has_functions)
     }
 }
 

@@ -21,6 +21,7 @@ pub(crate) enum Object {
     Table,
     /// An existing stream or materialized view, whose topic can have another name.
     Stream,
+    Index,
 }
 
 pub(crate) struct SearchPath<'a> {
@@ -57,8 +58,9 @@ impl SearchPath<'_> {
         let has_object = |schema: &&str| match (topic(schema), object) {
             (Some(topic), Object::Table) => self.connection.has_table(&topic, &self.pending),
             (Some(topic), Object::Stream) => self.connection.has_stream(&topic),
+            (Some(index), Object::Index) => self.connection.has_index(&index),
             (None, Object::Table) => is_built_in(schema, name),
-            (None, Object::Stream) | (_, Object::New) => false,
+            (None, Object::Stream | Object::Index) | (_, Object::New) => false,
         };
         let schemas = || self.schemas.iter().map(String::as_str);
         let found = ["pg_catalog"].into_iter().chain(schemas()).find(has_object);

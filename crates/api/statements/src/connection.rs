@@ -48,6 +48,12 @@ impl Connection {
         self.statements.stored_stream(name).is_some() && self.may_describe(name)
     }
 
+    /// Returns whether an index exists for the caller.
+    #[must_use]
+    pub fn has_index(&self, name: &str) -> bool {
+        self.statements.stored_index(self.caller(), name).is_some()
+    }
+
     /// Returns whether a schema has a topic or view for the caller.
     #[must_use]
     pub fn has_schema(&self, schema: &str) -> bool {

@@ -59,15 +59,7 @@ impl Statements {
             ..
         } = &ports;
         let queries = Arc::new(Queries::new(&ports));
-        let mut images = ports.quorum.watch();
-        let watched = queries.clone();
-        runtime
-            .tasks
-            .spawn_until_stopped("queries follow the permissions", async move {
-                while images.changed().await.is_ok() {
-                    watched.cancel_revoked();
-                }
-            });
+        follow_permissions(&ports, queries.clone());
         let views = Arc::new(QuorumViews(ports.quorum.clone()));
         let streams = Streams {
             topics: topics.clone(),
@@ -110,6 +102,9 @@ impl Statements {
         engine.use_workers(runtime.clone());
         engine.watch_views(host.watch());
         engine.use_host(host.clone());
+        engine.watch_catalog(ports.quorum.watch());
+        engine.watch_catalog(host.watch());
+        engine.keep_indexes();
         host.register(Arc::new(StreamKind::new(engine.clone())));
         let query_metrics = QueryMetrics::new(runtime, &ports.metrics);
         Ok(Arc::new(Self {
@@ -188,7 +183,10 @@ impl Statements {
                     ),
                 )),
                 Command::DropTable(table) => self.drop_alone(client, &table).await,
-                Command::CreateIndex(table) => self.create_index(client, &request, &table),
+                Command::CreateIndex(index) => Box::pin(self.create_index(client, &index)).await,
+                Command::DropIndexes { names, if_exists } => {
+                    self.drop_indexes(client, &names, if_exists).await
+                }
                 Command::CreateTable(table) => self.create_table(client, &request, &table).await,
                 Command::CreateView(view) => {
                     self.create_view(client, &view, &request.pending).await
@@ -225,14 +223,12 @@ impl Statements {
                     let dropped = client.caller.perform_steps(|steps| async move {
                         streams.drop_stream(&user, &request.sql, &steps).await
                     });
-                    let message = dropped.await?;
-                    Ok(done(&tag, message))
+                    Ok(done(&tag, dropped.await?))
                 }
-                Command::Cancel(id) => self
-                    .queries
-                    .cancel(&client.caller, id)
-                    .await
-                    .map(|()| done("CANCEL", format!("query {id} cancelled"))),
+                Command::Cancel(id) => {
+                    self.queries.cancel(&client.caller, id).await?;
+                    Ok(done("CANCEL", format!("query {id} cancelled")))
+                }
             }
         })
     }
@@ -269,6 +265,9 @@ impl Statements {
                 Command::AddColumns(columns) if is_pending(&columns.table) => {
                     self.add_pending_columns(&client, &request, columns, transaction)
                         .await
+                }
+                Command::CreateIndex(index) if is_pending(&index.table) => {
+                    self.create_pending_index(&client, index, transaction)
                 }
                 _ => {
                     let outcome = self.run(&client, request.clone(), false).await;
@@ -381,7 +380,7 @@ fn needs_committed_drops(command: &Command, sql: &str, transaction: &Transaction
 /// Notes a statement that has taken effect outside of its transaction.
 fn note_lasting(mut outcome: Outcome, command: &Command, transaction: &mut Transaction) -> Outcome {
     if let Outcome::Done { warning, .. } = &mut outcome {
-        let has_no_effect = matches!(command, Command::CreateIndex(_) | Command::CreateSchema(_));
+        let has_no_effect = matches!(command, Command::CreateSchema(_));
         transaction.has_lasting_effects |= !has_no_effect;
         if *command == Command::CreateStream && !transaction.all().is_empty() {
             let late =
@@ -391,6 +390,17 @@ fn note_lasting(mut outcome: Outcome, command: &Command, transaction: &mut Trans
         }
     }
     outcome
+}
+
+/// Cancels the queries whose callers lose a right.
+fn follow_permissions(ports: &Ports, queries: Arc<Queries>) {
+    let mut images = ports.quorum.watch();
+    let tasks = &ports.runtime.tasks;
+    tasks.spawn_until_stopped("queries follow the permissions", async move {
+        while images.changed().await.is_ok() {
+            queries.cancel_revoked();
+        }
+    });
 }
 
 pub(crate) fn done(tag: &str, message: String) -> Outcome {

@@ -2,8 +2,8 @@
 
 use crate::Statements;
 use crate::export::{
-    SQL_FUNCTION, STREAM, TABLE, VIEW, copied_names, function_id, id_of, kind_of, stored_reads,
-    topic_id,
+    INDEX, SQL_FUNCTION, STREAM, TABLE, VIEW, copied_names, function_id, id_of, kind_of,
+    stored_reads, topic_id,
 };
 use crate::functions::check_new_function;
 use crate::materialized_views::ViewPlan;
@@ -90,9 +90,10 @@ impl Statements {
             Command::CreateFunction(function, _) => {
                 self.try_function(client, function, change).await
             }
+            Command::CreateIndex(index) => Ok(self.try_index(client, &index, change).await?),
             Command::CreateStream => self.try_continuous(client, &sql, change).await,
             _ => Err(invalid(
-                "a project has only CREATE TABLE, STREAM, VIEW, MATERIALIZED VIEW and FUNCTION: run other statements with `millstream sql`",
+                "a project has only CREATE TABLE, STREAM, VIEW, MATERIALIZED VIEW, FUNCTION and INDEX: run other statements with `millstream sql`",
             )),
         };
         if change.action != Action::None {
@@ -443,6 +444,12 @@ impl Statements {
             identify(change, SQL_FUNCTION, &name);
             change.reads = Vec::from_iter(function.deployed().map(function_id));
             change.statements = vec![format!("DROP FUNCTION {name}")];
+        } else if change.kind == INDEX
+            && let Some((topic, _)) = self.stored_index(&client.caller, &name)
+        {
+            identify(change, INDEX, &name);
+            change.reads = vec![topic_id(&topic.name)];
+            change.statements = vec![format!("DROP INDEX IF EXISTS {}", quoted(&name))];
         } else {
             return Ok(());
         }
@@ -548,17 +555,17 @@ fn assume_flow(
     };
 }
 
-fn identify(change: &mut Change, kind: &str, name: &str) {
+pub(crate) fn identify(change: &mut Change, kind: &str, name: &str) {
     change.kind = kind.to_owned();
     change.name = name.to_owned();
     change.writes = vec![match kind {
-        SQL_FUNCTION => format!("{kind}/{name}"),
+        SQL_FUNCTION | INDEX => format!("{kind}/{name}"),
         _ => topic_id(name),
     }];
 }
 
 /// Sets the action for an object that exists.
-fn compare(change: &mut Change, old: &str, new: &str) {
+pub(crate) fn compare(change: &mut Change, old: &str, new: &str) {
     if has_same_tokens(old, new) {
         change.action = Action::None;
         return;

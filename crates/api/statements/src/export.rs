@@ -12,10 +12,11 @@ pub(crate) const TABLE: &str = "table";
 pub(crate) const STREAM: &str = "stream";
 /// Kind of both plain and materialized views.
 pub(crate) const VIEW: &str = "view";
+pub(crate) const INDEX: &str = "index";
 pub(crate) const SQL_FUNCTION: &str = "sql-function";
 
 impl Statements {
-    /// Returns the streams, views and SQL functions that the caller may list.
+    /// Returns the streams, views, indexes and SQL functions that the caller may list.
     ///
     /// # Errors
     /// The engine cannot parse a stored statement now.
@@ -81,6 +82,7 @@ impl Statements {
                 spec: spec.sql.into(),
             });
         }
+        export.objects.extend(self.exported_indexes(caller));
         Ok(export)
     }
 

@@ -16,6 +16,7 @@ mod dry_run;
 mod erasure;
 mod export;
 mod functions;
+mod indexes;
 mod isolation;
 mod load;
 mod materialized_views;

@@ -14,6 +14,7 @@ pub(crate) struct QueryMetrics {
     rows: Counter,
     quarantined: Counter,
     node_calls: Counter,
+    kept_plans: Counter,
 }
 
 impl QueryMetrics {
@@ -23,6 +24,7 @@ impl QueryMetrics {
             metrics: metrics.clone(),
             rows: metrics.counter(&catalogue::QUERY_ROWS, &[]),
             quarantined: metrics.counter(&catalogue::ROWS_QUARANTINED, &[]),
+            kept_plans: metrics.counter(&catalogue::QUERY_KEPT_PLANS, &[]),
             node_calls: metrics.counter(&catalogue::QUERY_NODE_CALLS, &[]),
         }
     }
@@ -94,6 +96,9 @@ impl Drop for Measurement {
             .saturating_sub(self.started);
         if let Some(stats) = &self.stats {
             let stats = stats();
+            self.query_metrics
+                .kept_plans
+                .add(u64::from(stats.has_kept_plan));
             self.query_metrics.node_calls.add(stats.node_calls);
             self.query_metrics.rows.add(stats.rows_returned);
             self.query_metrics.quarantined.add(stats.bad_rows);

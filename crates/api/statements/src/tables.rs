@@ -104,25 +104,6 @@ impl Statements {
         Ok(Some(rows.await?.schema))
     }
 
-    pub(crate) fn create_index(
-        &self,
-        client: &Client,
-        request: &Request,
-        table: &str,
-    ) -> Result<Outcome, Error> {
-        client.caller.require(Right::Write(table))?;
-        self.writable_topic(table, &request.pending)?;
-        Ok(Outcome::Done {
-            tag: "CREATE INDEX".to_owned(),
-            message: format!("topic {table} is unchanged"),
-            left_out: Vec::new(),
-            warning: Some(
-                "CREATE INDEX has no effect; a materialized view has an index on its key"
-                    .to_owned(),
-            ),
-        })
-    }
-
     /// Creates the topic only after the query has succeeded.
     pub(crate) async fn create_table(
         &self,
@@ -373,7 +354,11 @@ impl Statements {
         })
     }
 
-    fn writable_topic(&self, name: &str, pending: &PendingTables) -> Result<TopicView, Error> {
+    pub(crate) fn writable_topic(
+        &self,
+        name: &str,
+        pending: &PendingTables,
+    ) -> Result<TopicView, Error> {
         check_not_internal(name)?;
         if let Some(table) = pending.0.get(name) {
             let topic = table.as_ref().map(|table| table.topic.clone());

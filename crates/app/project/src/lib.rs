@@ -141,6 +141,7 @@ pub enum Kind {
     /// A plain or materialized view.
     View,
     Stream,
+    Index,
     Connector,
     Rule,
     Webhook,
@@ -152,7 +153,7 @@ pub enum Kind {
 
 impl Kind {
     /// Names of the kinds, in the order of their declaration.
-    const NAMES: [(Self, &'static str); 19] = [
+    const NAMES: [(Self, &'static str); 20] = [
         (Self::Acl, "acl"),
         (Self::Topic, "topic"),
         (Self::Bus, "bus"),
@@ -166,6 +167,7 @@ impl Kind {
         (Self::SqlFunction, "sql-function"),
         (Self::View, "view"),
         (Self::Stream, "stream"),
+        (Self::Index, "index"),
         (Self::Connector, "connector"),
         (Self::Rule, "rule"),
         (Self::Webhook, "webhook"),
@@ -187,7 +189,7 @@ impl Kind {
     const fn is_sql(self) -> bool {
         matches!(
             self,
-            Self::Sql | Self::SqlFunction | Self::View | Self::Stream
+            Self::Sql | Self::SqlFunction | Self::View | Self::Stream | Self::Index
         )
     }
 

@@ -165,6 +165,8 @@ impl<'a> Survey<'a> {
                     one.reads.contains(&name)
                         || crate::plan::writes_topic(&one.kind, &one.writes, &name)
                 });
+                // The indexes go with their topic.
+                users.retain(|one| one.kind != Kind::Index.as_str());
                 let users = users.iter().map(ExportedObject::id);
                 change.blockers.extend(users);
                 let all = self.client.get("/v1/objects?health=false").await?;

@@ -2,7 +2,7 @@
 //! defaults differ between clusters.
 
 use millstream_operations::{Action, Change, FieldChange, loss_of_option};
-use millstream_types::{PRIMARY_KEY, PRODUCE_FUNCTION, TopicConfig};
+use millstream_types::{PRIMARY_KEY, PRODUCE_FUNCTION, SQL_INDEXES, TopicConfig};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,10 +129,10 @@ impl Declared {
     }
 }
 
-/// Returns the options that a user has set on a stored topic.
+/// Returns the options that a user has set on a stored topic. Its indexes are objects of their own.
 pub fn own_options(stored: &Value) -> Map<String, Value> {
     let mut own = stored["configs"].as_object().cloned().unwrap_or_default();
-    own.retain(|name, _| !name.ends_with(THROTTLES));
+    own.retain(|name, _| !name.ends_with(THROTTLES) && name != SQL_INDEXES);
     own
 }
 

@@ -138,6 +138,7 @@ catalogue! {
 
     HistogramDef QUERY_TIME = "millstream_query_ms", Milliseconds, ["outcome"], "Duration of queries, by outcome.";
     CounterDef QUERY_ROWS = "millstream_query_rows_total", Count, [], "Rows returned by queries.";
+    CounterDef QUERY_KEPT_PLANS = "millstream_query_kept_plans_total", Count, [], "Queries that a worker has answered with a kept plan, without planning.";
     CounterDef QUERY_NODE_CALLS = "millstream_query_node_calls_total", Count, [], "Calls of the workers of queries to their node, for names, offsets and records.";
     CounterDef ROWS_QUARANTINED = "millstream_rows_quarantined_total", Count, [], "Records read by queries that do not fit their schema.";
 

@@ -4,6 +4,7 @@
 mod broker;
 mod definition;
 mod group;
+mod indexes;
 mod listener;
 mod offset_reset;
 mod primary_key;
@@ -13,6 +14,7 @@ mod topic;
 pub use broker::{BROKER_CONFIGS, BROKER_THROTTLES};
 pub use definition::{ConfigDef, ConfigError, ConfigType};
 pub use group::GROUP_CONFIGS;
+pub use indexes::{DeclaredIndex, IndexColumn, SQL_INDEXES};
 pub use listener::{LISTENER_PREFIX, ListenerOption, TLS_CONFIGS};
 pub use offset_reset::{InvalidOffsetReset, OffsetReset};
 pub use primary_key::{PRIMARY_KEY, primary_key_columns, primary_key_option};

@@ -19,10 +19,10 @@ pub use beginning::Beginning;
 pub use causes::with_causes;
 pub use config::{
     ADMIN_OPTIONS, BROKER_CONFIGS, BROKER_THROTTLES, ConfigDef, ConfigError, ConfigType,
-    GROUP_CONFIGS, InvalidOffsetReset, LAKE_ENABLE, LAKE_GLUE_DATABASE, LISTENER_PREFIX,
-    ListenerOption, OffsetReset, PRIMARY_KEY, PRODUCE_FUNCTION, SKIP_BAD_RECORDS, SQL_TABLE,
-    SkippedRecords, TLS_CONFIGS, TOPIC_CONFIGS, TopicConfig, primary_key_columns,
-    primary_key_option,
+    DeclaredIndex, GROUP_CONFIGS, IndexColumn, InvalidOffsetReset, LAKE_ENABLE, LAKE_GLUE_DATABASE,
+    LISTENER_PREFIX, ListenerOption, OffsetReset, PRIMARY_KEY, PRODUCE_FUNCTION, SKIP_BAD_RECORDS,
+    SQL_INDEXES, SQL_TABLE, SkippedRecords, TLS_CONFIGS, TOPIC_CONFIGS, TopicConfig,
+    primary_key_columns, primary_key_option,
 };
 pub use decision::{Now, Ticket, Waiter};
 pub use duration::parse_duration_ms;

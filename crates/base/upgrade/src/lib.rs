@@ -35,5 +35,7 @@ pub const LEVEL_OF_CONNECTORS: i16 = 9;
 pub const LEVEL_OF_SHARED_PLANS: i16 = 10;
 /// From this level on, stored SQL can have [`Meaning::SINGLE_CALLS`].
 pub const LEVEL_OF_SINGLE_CALLS: i16 = 11;
+/// From this level on, a topic can have the indexes of `CREATE INDEX`.
+pub const LEVEL_OF_INDEXES: i16 = 12;
 /// Highest level that this version supports, and the level of a new cluster.
-pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_SINGLE_CALLS;
+pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_INDEXES;

@@ -6,8 +6,9 @@ use crate::topics::{TopicRef, find};
 use crate::{Decision, Error, Image, Record, leaders};
 use millstream_types::internal_topics::{AUDIT_TOPIC, is_internal, is_reserved};
 use millstream_types::{
-    BROKER_CONFIGS, BROKER_THROTTLES, BrokerId, ConfigDef, ConfigError, ConfigType, GROUP_CONFIGS,
-    InvalidOffsetReset, ListenerOption, OffsetReset, TOPIC_CONFIGS, TopicConfig,
+    BROKER_CONFIGS, BROKER_THROTTLES, BrokerId, ConfigDef, ConfigError, ConfigType, DeclaredIndex,
+    GROUP_CONFIGS, InvalidOffsetReset, ListenerOption, OffsetReset, SQL_INDEXES, TOPIC_CONFIGS,
+    TopicConfig,
 };
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -28,6 +29,8 @@ const BOUNDED_GROUP_OPTIONS: [(&str, &str); 9] = [
     ("share", "delivery.count.limit"),
     ("share", "partition.max.record.locks"),
 ];
+/// Maximum number of indexes of one table.
+const INDEXES_MAX: usize = 32;
 pub const MIN_IN_SYNC: &str = "min.insync.replicas";
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
@@ -172,8 +175,10 @@ pub fn replace(
     let mut after: BTreeMap<_, _> = after.collect::<Result<_, Error>>()?;
     let before = current(image, resource)?;
     // A tool that sets a topic's options does not know its key, and must not turn a table into a log.
-    if let Some((name, key)) = before.get_key_value(millstream_types::PRIMARY_KEY) {
-        after.entry(name.clone()).or_insert_with(|| key.clone());
+    for option in [millstream_types::PRIMARY_KEY, SQL_INDEXES] {
+        if let Some((name, value)) = before.get_key_value(option) {
+            after.entry(name.clone()).or_insert_with(|| value.clone());
+        }
     }
     let decision = decide_changes(image, resource, &before, &after, validate_only)?;
     options
@@ -237,6 +242,7 @@ pub fn check_topic(
             millstream_types::PRIMARY_KEY,
             millstream_upgrade::LEVEL_OF_TABLES,
         ),
+        (SQL_INDEXES, millstream_upgrade::LEVEL_OF_INDEXES),
         ("history.ms", millstream_upgrade::LEVEL_OF_HISTORY),
         ("history.bytes", millstream_upgrade::LEVEL_OF_HISTORY),
         (
@@ -250,6 +256,7 @@ pub fn check_topic(
             ));
         }
     }
+    check_indexes(overrides.get(SQL_INDEXES).map_or("", String::as_str))?;
     if config.remote_storage_enable && config.compact {
         return refuse(
             "remote.storage.enable can't be true for a compacted topic, which stays on the disks; the backup or lake.enable=true keeps a copy of it in the object store",
@@ -288,6 +295,24 @@ pub fn check_topic(
         return refuse("min.compaction.lag.ms is longer than max.compaction.lag.ms");
     }
     Ok(config)
+}
+
+fn check_indexes(option: &str) -> Result<(), Error> {
+    let mut names = BTreeSet::new();
+    for item in option.split_terminator(',') {
+        let reason = match DeclaredIndex::parse(item).map(|index| names.insert(index.name)) {
+            Some(true) if names.len() <= INDEXES_MAX => continue,
+            Some(true) => format!(
+                "a table can have {INDEXES_MAX} indexes, because each is a copy of its rows on every node; drop one first"
+            ),
+            Some(false) => format!("two indexes have the name of {item:?}; choose another name"),
+            None => format!(
+                "{SQL_INDEXES} has {item:?}, expected a name and then columns with ASC or DESC; use CREATE INDEX"
+            ),
+        };
+        return Err(Error::ConfigRefused { reason });
+    }
+    Ok(())
 }
 
 /// Rejects a change that disables remote storage, unless it explicitly allows the deletion of the

@@ -3,6 +3,7 @@
 use crate::cursor::{Buffer, Cursor, KeyRange, Snapshot};
 use crate::files::{Files, MemoryFiles};
 use crate::folder::{self, Folder};
+use crate::load::Load;
 use crate::tree::TreeFiles;
 use crate::{Bytes, Error, keys};
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,8 @@ pub struct Position {
 pub struct LocalCopy {
     files: Box<dyn Files>,
     buffer: Arc<Buffer>,
+    /// Takes the place of `buffer`, which is empty meanwhile.
+    load: Option<Load>,
     limits: Limits,
     position: Option<String>,
     /// Set if the buffer has entries beyond `position`.
@@ -95,6 +98,7 @@ impl LocalCopy {
         Self {
             files,
             buffer: Arc::default(),
+            load: None,
             limits,
             position: None,
             is_ahead: false,
@@ -109,7 +113,12 @@ impl LocalCopy {
     /// The files are damaged, or the disk has failed.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        if let Some(value) = self.buffer.get(key) {
+        let buffered = match &self.load {
+            Some(load) if !load.may_have(key) => return Ok(None),
+            Some(load) => load.entries.get(key),
+            None => self.buffer.get(key),
+        };
+        if let Some(value) = buffered {
             return Ok(value.clone());
         }
         let stored = self.files.get(&keys::stored_key(key))?;
@@ -139,20 +148,45 @@ impl LocalCopy {
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         Snapshot {
-            buffer: self.buffer.clone(),
+            buffer: self.sorted_buffer(),
             files: self.files.snapshot(),
         }
     }
 
     fn cursor(&self, range: KeyRange) -> Cursor {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        Cursor::new(self.buffer.clone(), self.files.snapshot(), range)
+        Cursor::new(self.sorted_buffer(), self.files.snapshot(), range)
+    }
+
+    fn sorted_buffer(&self) -> Arc<Buffer> {
+        match &self.load {
+            Some(load) => Arc::new(load.entries.clone().into_iter().collect()),
+            None => self.buffer.clone(),
+        }
+    }
+
+    /// Begins a load with this much memory, or ends it with `None`. In a load, [`Self::put`] is
+    /// several times as fast, and a range is slow. The files are compacted after it.
+    ///
+    /// # Errors
+    /// Those of [`Self::sync`].
+    pub fn set_load(&mut self, bytes_max: Option<usize>) -> Result<(), Error> {
+        if self.load.is_some() == bytes_max.is_some() || self.is_ahead {
+            return Ok(());
+        }
+        self.sync()?;
+        self.load = bytes_max.map(|bytes| Load::new(bytes, self.position.is_none()));
+        self.files.delay_compaction(self.load.is_some());
+        Ok(())
     }
 
     /// Applies a committed record. If a cursor is alive, this copies the buffer once.
     pub fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.is_ahead = true;
         self.unwritten_bytes += RECORD_BYTES + key.len() + value.map_or(0, <[u8]>::len);
+        if let Some(load) = &mut self.load {
+            return load.put(key, value);
+        }
         let buffer = Arc::make_mut(&mut self.buffer);
         // Before the first position the files are empty, so a deletion has nothing to hide.
         if value.is_none() && self.position.is_none() {
@@ -171,7 +205,11 @@ impl LocalCopy {
         self.is_ahead = false;
         self.unwritten_bytes += RECORD_BYTES + position.text.len();
         self.position = Some(position.text);
-        if position.is_urgent || self.unwritten_bytes >= self.limits.buffer_bytes {
+        let is_full = match &self.load {
+            Some(load) => load.is_full(self.unwritten_bytes),
+            None => self.unwritten_bytes >= self.limits.buffer_bytes,
+        };
+        if position.is_urgent || is_full {
             return self.sync();
         }
         Ok(())
@@ -186,21 +224,27 @@ impl LocalCopy {
         if self.is_ahead || self.unwritten_bytes == 0 {
             return Ok(());
         }
-        let mut run: Vec<(Bytes, Option<Bytes>)> = Vec::with_capacity(self.buffer.len() + 1);
+        let mut run: Vec<(Bytes, Option<Bytes>)> = Vec::with_capacity(self.buffered() + 1);
         run.push((
             keys::POSITION.into(),
             self.position.as_deref().map(Bytes::from),
         ));
-        run.extend(self.buffer.iter().map(|(key, value)| {
+        let loaded = self.load.iter().flat_map(|load| &load.entries);
+        run.extend(self.buffer.iter().chain(loaded).map(|(key, value)| {
             let value = value.as_ref().map(|value| keys::stored_value(key, value));
             (keys::stored_key(key).into(), value)
         }));
-        // Only long keys are out of order.
-        run.sort_by(|one, other| one.0.cmp(&other.0));
+        // Outside of a load, only long keys are out of order.
+        run.sort_unstable_by(|one, other| one.0.cmp(&other.0));
         self.files.ingest(run)?;
         self.buffer = Arc::default();
+        self.load.iter_mut().for_each(|load| load.entries.clear());
         self.unwritten_bytes = 0;
         Ok(())
+    }
+
+    fn buffered(&self) -> usize {
+        self.buffer.len() + self.load.as_ref().map_or(0, |load| load.entries.len())
     }
 
     /// Returns the text of the last position.
@@ -218,7 +262,7 @@ impl LocalCopy {
     /// Returns an upper estimate of the memory of the buffer and the cache.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        let buffer = self.unwritten_bytes + self.buffer.len() * BUFFERED_ENTRY_BYTES;
+        let buffer = self.unwritten_bytes + self.buffered() * BUFFERED_ENTRY_BYTES;
         buffer + self.files.cache_bytes() as usize
     }
 

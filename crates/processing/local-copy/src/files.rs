@@ -18,6 +18,9 @@ pub(crate) trait Files: Send + Sync {
     /// Applies changes in ascending order of their keys, atomically and durably.
     fn ingest(&mut self, run: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Error>;
 
+    /// Lets many runs pile up, so that one compaction merges them all.
+    fn delay_compaction(&self, _is_delayed: bool) {}
+
     fn disk_bytes(&self) -> u64;
 
     fn cache_bytes(&self) -> u64;

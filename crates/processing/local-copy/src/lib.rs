@@ -11,6 +11,7 @@ mod error;
 mod files;
 mod folder;
 mod keys;
+mod load;
 mod tree;
 
 pub use copy::{Limits, LocalCopy, Position};

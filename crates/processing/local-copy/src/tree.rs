@@ -26,6 +26,8 @@ use std::thread::JoinHandle;
 /// An ingestion waits while level 0 has this many runs. `lsm-tree` itself never waits, each run
 /// slows every range, and their number is stored in one byte.
 const LEVEL_0_RUNS_MAX: usize = 8;
+/// The same while compactions are delayed.
+const DELAYED_RUNS_MAX: usize = 48;
 /// A range reads one block of every run. These four values give it few runs and small blocks, at
 /// the cost of more compaction; `examples/measure.rs` shows both.
 const LEVEL_0_RUNS_DUE: u8 = 2;
@@ -54,6 +56,7 @@ struct Shared {
     tree: AnyTree,
     table_bytes: u64,
     stop: Stop,
+    is_delayed: AtomicBool,
     compaction: Mutex<Compaction>,
     changed: Condvar,
     /// Last, so that the lock outlives the tree.
@@ -107,6 +110,7 @@ impl TreeFiles {
             tree,
             table_bytes: 4 * limits.buffer_bytes.max(1) as u64,
             stop,
+            is_delayed: AtomicBool::new(false),
             compaction: Mutex::default(),
             changed: Condvar::new(),
             folder: Arc::new(folder),
@@ -163,9 +167,13 @@ impl Files for TreeFiles {
             }
             ingestion.finish()
         })?;
-        shared.compaction.lock().is_due = true;
-        shared.changed.notify_all();
+        shared.wake_compactor();
         Ok(())
+    }
+
+    fn delay_compaction(&self, is_delayed: bool) {
+        self.shared.is_delayed.store(is_delayed, Ordering::Relaxed);
+        self.shared.wake_compactor();
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -192,7 +200,18 @@ impl Drop for TreeFiles {
 
 impl Shared {
     fn is_full(&self) -> bool {
-        self.tree.l0_run_count() >= LEVEL_0_RUNS_MAX
+        let is_delayed = self.is_delayed.load(Ordering::Relaxed);
+        let runs_max = if is_delayed {
+            DELAYED_RUNS_MAX
+        } else {
+            LEVEL_0_RUNS_MAX
+        };
+        self.tree.l0_run_count() >= runs_max
+    }
+
+    fn wake_compactor(&self) {
+        self.compaction.lock().is_due = true;
+        self.changed.notify_all();
     }
 
     fn wait_for_room(&self) -> Result<(), Error> {
@@ -231,6 +250,9 @@ impl Shared {
     fn compact(&self) -> lsm_tree::Result<bool> {
         let before = self.tree.current_version().id();
         let was_full = self.is_full();
+        if !was_full && self.is_delayed.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
         let strategy = Leveled::default()
             .with_l0_threshold(LEVEL_0_RUNS_DUE)
             .with_level_ratio_policy(vec![LEVEL_RATIO])

@@ -140,6 +140,23 @@ fn reads_equal_a_map_and_a_cursor_is_a_snapshot() {
 }
 
 #[test]
+fn reads_equal_a_map_during_and_after_loads() {
+    on_both(|mut copy| {
+        let mut model = Model::new();
+        let mut rng = Rng(*SEED);
+        // The first load begins with an empty copy, and the second does not.
+        for group in 0..240 {
+            let is_load = group / 60 % 2 == 0;
+            copy.set_load(is_load.then_some(32 << 10)).unwrap();
+            apply(&mut copy, group + 1);
+            apply_to_model(&mut model, group + 1);
+            compare_reads(&copy, &model, &mut rng);
+        }
+        assert_eq!(rows(copy.prefix(&[])).unwrap(), all(&model));
+    });
+}
+
+#[test]
 fn long_keys_with_one_start_are_sorted_in_parts() {
     on_both(|mut copy| {
         let key = |index: u8| [vec![7; 600], vec![index], vec![index; 70_000]].concat();

@@ -39,6 +39,7 @@ mod set_returning;
 mod sharing;
 mod signatures;
 mod sizes;
+pub mod slots;
 mod statement;
 mod stubs;
 mod subqueries;

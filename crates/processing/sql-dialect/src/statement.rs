@@ -271,7 +271,7 @@ fn check(statement: &Statement) -> Result<(), Error> {
         )),
         Sql::Drop { .. } => Err(unsupported(
             "DROP",
-            "use DROP STREAM, DROP [MATERIALIZED] VIEW, DROP FUNCTION, DROP TABLE or DROP TOPIC",
+            "use DROP STREAM, DROP [MATERIALIZED] VIEW, DROP FUNCTION, DROP INDEX, DROP TABLE or DROP TOPIC",
         )),
         Sql::Set(_) | Sql::Reset(_) | Sql::Use(_) => Err(unsupported(
             "a session setting",

@@ -40,6 +40,7 @@ pub use both::session::add_columns::{AddColumns, keep_columns};
 pub use both::session::command::{
     Command, CreateTable, CreateView, DropTable, Insert, OnExisting, Write,
 };
+pub use both::session::create_index::{CreateIndex, index_columns};
 pub use both::session::declaration::{QueryNames, StreamOutline, has_same_tokens, with_or_replace};
 pub use both::session::frontend::{Frontend, LoadFrontend, Relation, RelationKind, Relations};
 pub use both::session::insert_target::InsertTarget;
@@ -74,6 +75,7 @@ pub use millstream_upgrade::Meaning;
 pub use node::distributed::{NodeStream, Nodes};
 pub use node::drop_statement::{drop_stream_name, drops_view};
 pub use node::files::bucket::{BucketConnections, BucketKeys};
+pub use node::index::declared::IndexProblem;
 pub use node::objects;
 pub use node::outcome::{Outcome, Rows};
 pub use node::output::{Format, encode};

@@ -6,6 +6,7 @@ pub(crate) mod distributed;
 pub(crate) mod few_rows;
 pub(crate) mod files;
 pub(crate) mod index;
+pub(crate) mod kept;
 pub(crate) mod memory_pool;
 mod plan_text;
 pub(crate) mod planner;

@@ -15,7 +15,7 @@ use crate::Error;
 use crate::context::Context;
 use millstream_local_copy::Limits;
 use millstream_runtime::RESERVE_FREE_BYTES_MIN;
-use millstream_types::{ErrorKind, TopicPartition};
+use millstream_types::{ErrorKind, TopicId, TopicPartition};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub struct CopySource {
     /// counts as empty.
     pub prefix: &'static [u8],
     /// A word that separates the copies of one partition.
-    pub purpose: &'static str,
+    pub purpose: String,
     /// Limits on the memory of the copy.
     pub limits: Limits,
 }
@@ -130,15 +130,8 @@ impl Copies {
     /// others while the disk is short of space. Copies that are open stay. Returns false if there
     /// was an unneeded copy, which may then need another sweep.
     pub(crate) async fn sweep(&self, unneeded: BTreeSet<String>) -> bool {
-        let Some(root) = self.root().ok().filter(|root| root.exists()).cloned() else {
-            return true;
-        };
         // The listing precedes that of the topics, so that it has no copy of a newer topic.
-        let listing = self.blocking(move || {
-            let entries = root.read_dir().into_iter().flatten().flatten();
-            entries.map(|entry| entry.path()).collect::<Vec<_>>()
-        });
-        let folders = listing.await.unwrap_or_default();
+        let folders = self.folders().await;
         if folders.is_empty() {
             return true;
         }
@@ -169,6 +162,31 @@ impl Copies {
             self.remove(folder).await;
         }
         is_clean
+    }
+
+    /// Deletes the closed copies for whose topic and purpose `is_unneeded` returns true.
+    pub async fn remove_where(&self, is_unneeded: impl Fn(TopicId, &str) -> bool) {
+        for folder in self.folders().await {
+            let name = folder.file_name().unwrap_or_default().to_string_lossy();
+            if let [topic, _, purpose] = name.splitn(3, '-').collect::<Vec<_>>()[..]
+                && topic
+                    .parse()
+                    .is_ok_and(|id| is_unneeded(TopicId(id), purpose))
+            {
+                self.remove(folder.clone()).await;
+            }
+        }
+    }
+
+    async fn folders(&self) -> Vec<PathBuf> {
+        let Some(root) = self.root().ok().filter(|root| root.exists()).cloned() else {
+            return Vec::new();
+        };
+        let listing = self.blocking(move || {
+            let entries = root.read_dir().into_iter().flatten().flatten();
+            entries.map(|entry| entry.path()).collect()
+        });
+        listing.await.unwrap_or_default()
     }
 
     /// Deletes a copy unless it is open. The next sweep tries again after an error.

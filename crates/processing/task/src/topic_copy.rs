@@ -16,7 +16,7 @@ pub struct TopicSource {
     /// Start of the keys to keep, which the copy leaves out.
     pub prefix: &'static [u8],
     /// Word that tells the copies of one topic apart.
-    pub purpose: &'static str,
+    pub purpose: String,
     /// Memory for the buffers and caches of all partitions.
     pub memory_bytes: usize,
 }
@@ -41,7 +41,7 @@ impl TopicSource {
             topic: self.topic.name.clone(),
             partition,
             prefix: self.prefix,
-            purpose: self.purpose,
+            purpose: self.purpose.clone(),
             limits,
         })
     }

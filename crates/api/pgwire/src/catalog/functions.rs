@@ -38,7 +38,8 @@ pub(super) fn register(
     state: &mut SessionState,
     names: &BTreeSet<String>,
     snapshot: &Arc<Snapshot>,
-) -> Result<()> {
+) -> Result<bool> {
+    let mut has_any = false;
     if names.contains("pg_get_keywords") {
         state.register_udtf("pg_get_keywords", tables::library()?.keywords.clone());
     }
@@ -67,8 +68,9 @@ pub(super) fn register(
         };
         let arguments = (name == "parse_ident").then_some(["text"].as_slice());
         declare_function(state, function, arguments)?;
+        has_any = true;
     }
-    Ok(())
+    Ok(has_any)
 }
 
 fn relation_function(name: &str) -> Option<(DataType, Body)> {
@@ -86,19 +88,21 @@ fn relation_function(name: &str) -> Option<(DataType, Body)> {
         }),
         "to_regnamespace" => integer(|all, args| Some(all.namespace(args.get(0)?)?.1.to_string())),
         "regnamespaceout" => text(|all, args| Some(all.namespace(args.get(0)?)?.0.clone())),
-        "pg_table_is_visible" => {
-            boolean(|all, args| Some(all.is_visible(all.table(args.get(0)?)?).to_string()))
-        }
+        "pg_table_is_visible" => boolean(|all, args| {
+            let oid = args.get(0)?;
+            let table = all.table(oid).or_else(|| Some(all.index(oid)?.table))?;
+            Some(all.is_visible(table).to_string())
+        }),
         "pg_get_viewdef" => text(|all, args| all.table(args.get(0)?)?.relation.definition.clone()),
         "pg_get_constraintdef" => text(|all, args| {
             let columns = all.table_of_key(args.get(0)?)?.key_list();
             Some(format!("PRIMARY KEY ({columns})"))
         }),
         "pg_get_indexdef" => text(|all, args| {
-            let table = all.table_of_key(args.get(0)?)?;
+            let index = all.index(args.get(0)?)?;
             match args.get(1).map_or(Some(0), |it| it.parse::<usize>().ok())? {
-                0 => Some(table.index_definition()),
-                place => Some(quote_ident(table.relation.key.get(place - 1)?)),
+                0 => Some(index.definition()),
+                place => Some(quote_ident(&index.columns.get(place - 1)?.name)),
             }
         }),
         KEY_COLUMNS => {

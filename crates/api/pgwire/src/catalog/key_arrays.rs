@@ -1,23 +1,64 @@
 //! Rewrites the ways in which tools take apart the column numbers of a key, `conkey` and `indkey`,
-//! to `unnest`.
+//! to `unnest`. The *vectors* of `pg_index` are arrays here. In PostgreSQL they count from 0, and
+//! their text has only numbers and spaces.
 
-use super::syntax::{expr_name, expression, first_argument, item_name};
+use super::syntax::{expr_name, expression, first_argument, item_name, string, take};
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, Expr, FunctionArguments, Query, TableFactor, VisitorMut,
+    AccessExpr, Expr, FunctionArguments, Ident, Query, SelectItem, SetExpr, Subscript, TableFactor,
+    VisitorMut,
 };
+use millstream_sql_dialect::call_with;
 use millstream_sql_dialect::walk::walk_mut;
 use std::ops::ControlFlow;
 
 /// Function that returns the names of a key's columns, separated by [`SEPARATOR`].
 pub(super) const KEY_COLUMNS: &str = "pg_get_constraint_columns";
 pub(super) const SEPARATOR: &str = "\u{1f}";
+const VECTORS: [&str; 4] = ["indkey", "indoption", "indclass", "indcollation"];
 
 /// Returns the function of the catalog that the query needs afterwards, if any.
 pub(super) fn rewrite(query: &mut Query) -> Option<String> {
     let mut rewriter = Rewriter { has_names: false };
     // The visitor never stops early.
     let _ = walk_mut(query, &mut rewriter);
+    if let SetExpr::Select(select) = query.body.as_mut() {
+        select.projection.iter_mut().for_each(print_vector);
+    }
     rewriter.has_names.then(|| KEY_COLUMNS.to_owned())
+}
+
+/// JDBC reads `indoption` under the name `i_indoption`.
+fn is_vector(expr: &Expr) -> bool {
+    matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
+        && expr_name(expr).is_some_and(|name| VECTORS.contains(&name.trim_start_matches("i_")))
+}
+
+fn print_vector(item: &mut SelectItem) {
+    if let Some(name) = item_name(item)
+        && let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
+        && is_vector(expr)
+    {
+        *item = SelectItem::ExprWithAlias {
+            expr: call_with("array_to_string", [take(expr), string(" ")]),
+            alias: Ident::with_quote('"', name),
+        };
+    }
+}
+
+fn shift_subscript(expr: &mut Expr) -> Option<()> {
+    let Expr::CompoundFieldAccess { root, access_chain } = expr else {
+        return None;
+    };
+    let (array, index) = match &mut access_chain[..] {
+        [AccessExpr::Subscript(Subscript::Index { index })] => (&**root, index),
+        [
+            AccessExpr::Dot(field),
+            AccessExpr::Subscript(Subscript::Index { index }),
+        ] => (&*field, index),
+        _ => return None,
+    };
+    *index = expression(&format!("({index}) + 1")).filter(|_| is_vector(array))?;
+    Some(())
 }
 
 struct Rewriter {
@@ -44,6 +85,7 @@ impl VisitorMut for Rewriter {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        shift_subscript(expr);
         let names = names_of_key(expr);
         self.has_names |= names.is_some();
         if let Some(new) = names
@@ -80,7 +122,9 @@ fn elements(expr: &Expr) -> Option<String> {
         let places = places(&array);
         return Some(format!("named_struct('x', unnest({array}), 'n', {places})"));
     }
-    Some(places(&argument(expr, "generate_subscripts")?))
+    let array = argument(expr, "generate_subscripts")?;
+    let shift = if is_vector(&array) { " - 1" } else { "" };
+    Some(format!("({}{shift})", places(&array)))
 }
 
 /// Recognizes Django's `ARRAY(SELECT attname FROM unnest(c.conkey) …)`, which is a correlated

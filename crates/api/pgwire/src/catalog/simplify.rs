@@ -1,5 +1,5 @@
 //! Removes the parts of a catalog query that cannot have rows. Topics have no defaults, triggers,
-//! or constraints and indexes other than a primary key, and the queries about those use SQL that the
+//! or constraints other than a primary key, and the queries about those use SQL that the
 //! engine cannot plan.
 
 use super::syntax::{
@@ -9,7 +9,7 @@ use super::{tables, wanted};
 use datafusion::common::Result;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select,
-    SelectItem, SetExpr, TableFactor, TableWithJoins, UnaryOperator, Visitor, VisitorMut,
+    SelectItem, SetExpr, TableFactor, TableWithJoins, Visitor, VisitorMut,
 };
 use millstream_sql_dialect::walk::{walk, walk_mut};
 use millstream_sql_dialect::{Type, call_with, cast, is_aggregate, written_field};
@@ -119,7 +119,7 @@ impl Simplifier {
     }
 }
 
-/// Returns whether a condition asks for another constraint or index than a primary key.
+/// Returns whether a condition asks for another constraint than a primary key.
 fn rejects_keys(condition: &Expr) -> bool {
     let is_column = |expr: &Expr, name: &str| {
         matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
@@ -145,10 +145,6 @@ fn rejects_keys(condition: &Expr) -> bool {
             list,
             negated: false,
         } => is_column(expr, "contype") && list.iter().all(is_other),
-        Expr::UnaryOp {
-            op: UnaryOperator::Not,
-            expr,
-        } => is_column(expr, "indisprimary"),
         _ => false,
     }
 }

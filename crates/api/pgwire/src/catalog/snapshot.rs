@@ -4,8 +4,9 @@ use super::{INFORMATION_SCHEMA, PG_CATALOG};
 use crate::settings::Settings;
 use crate::values::Column;
 use millstream_schema::layout::{METADATA, TYPED_KEY};
-use millstream_sql::{Error, Relation, RelationKind, Relations, Words};
+use millstream_sql::{Error, Relation, RelationKind, Relations, Words, index_columns};
 use millstream_sql_dialect::{quote_ident, split_schema};
+use millstream_types::{DeclaredIndex, IndexColumn};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(crate) const PUBLIC: &str = "public";
@@ -50,31 +51,62 @@ impl Table {
         format!("{}_pkey", self.relation.name)
     }
 
-    /// Returns the numbers of the key's columns, if the table has a key and its columns are loaded.
-    pub(super) fn key_numbers(&self) -> Option<Vec<usize>> {
-        let number = |name: &String| {
-            let index = self.columns.iter().position(|(it, _)| it.name == *name);
-            Some(index? + 1)
+    /// Returns the index of its primary key, if it has one, and then the declared ones.
+    pub(super) fn indexes(&self) -> impl Iterator<Item = Index<'_>> {
+        let ascending = |name: &String| IndexColumn {
+            name: name.clone(),
+            is_descending: false,
         };
-        let numbers: Vec<usize> = self
-            .relation
-            .key
-            .iter()
-            .map(number)
-            .collect::<Option<_>>()?;
-        (!numbers.is_empty()).then_some(numbers)
+        let key = Index {
+            table: self,
+            oid: self.key_oid(),
+            name: self.key_name(),
+            columns: self.relation.key.iter().map(ascending).collect(),
+        };
+        let declared = |DeclaredIndex { name, columns }: &DeclaredIndex| Index {
+            table: self,
+            oid: preferred_oid(&self.oid.to_string(), name) | KEY_BIT,
+            name: name.clone(),
+            columns: columns.clone(),
+        };
+        let key = Some(key).filter(|key| !key.columns.is_empty());
+        key.into_iter()
+            .chain(self.relation.indexes.iter().map(declared))
     }
 
     /// Returns the columns of the key as SQL lists them.
     pub(super) fn key_list(&self) -> String {
         Vec::from_iter(self.relation.key.iter().map(|name| quote_ident(name))).join(", ")
     }
+}
 
-    pub(super) fn index_definition(&self) -> String {
-        let Relation { schema, name, .. } = &self.relation;
-        let [index, schema, name] = [&self.key_name(), schema, name].map(|it| quote_ident(it));
-        let columns = self.key_list();
-        format!("CREATE UNIQUE INDEX {index} ON {schema}.{name} USING btree ({columns})")
+pub(super) struct Index<'a> {
+    pub(super) table: &'a Table,
+    pub(super) oid: i32,
+    pub(super) name: String,
+    pub(super) columns: Vec<IndexColumn>,
+}
+
+impl Index<'_> {
+    pub(super) const fn is_primary(&self) -> bool {
+        self.oid == self.table.key_oid()
+    }
+
+    /// Returns the numbers of its columns, if those of the table are loaded.
+    pub(super) fn numbers(&self) -> Option<Vec<usize>> {
+        let number = |column: &IndexColumn| {
+            let mut all = self.table.columns.iter();
+            Some(all.position(|(it, _)| it.name == column.name)? + 1)
+        };
+        self.columns.iter().map(number).collect()
+    }
+
+    pub(super) fn definition(&self) -> String {
+        let Relation { schema, name, .. } = &self.table.relation;
+        let [index, schema, name] = [&self.name, schema, name].map(|it| quote_ident(it));
+        let unique = if self.is_primary() { "UNIQUE " } else { "" };
+        let columns = index_columns(&self.columns);
+        format!("CREATE {unique}INDEX {index} ON {schema}.{name} USING btree ({columns})")
     }
 }
 
@@ -84,6 +116,21 @@ impl Snapshot {
         self.tables
             .values()
             .filter(|it| !it.relation.key.is_empty())
+    }
+
+    pub(super) fn indexes(&self) -> impl Iterator<Item = Index<'_>> {
+        self.tables.values().flat_map(Table::indexes)
+    }
+
+    pub(super) fn index(&self, oid: &str) -> Option<Index<'_>> {
+        let oid: i32 = oid.parse().ok()?;
+        let of_key = self.tables.get(&(oid ^ KEY_BIT)).into_iter();
+        let declaring = self
+            .tables
+            .values()
+            .filter(|it| !it.relation.indexes.is_empty());
+        let mut indexes = of_key.chain(declaring).flat_map(Table::indexes);
+        indexes.find(|index| index.oid == oid)
     }
 
     /// Finds a table by its [`Table::key_oid`].

@@ -76,7 +76,7 @@ impl Visitor for Finder<'_> {
             let snapshot = self.snapshot;
             let needs_key = OF_KEYS.contains(&columns.name.as_str());
             let wanted = snapshot.tables.values().filter(|table| {
-                !(needs_key && table.relation.key.is_empty())
+                !(needs_key && table.indexes().next().is_none())
                     && restricted.iter().all(|source| {
                         filter.is_none_or(|filter| source.may_pass(filter, table, snapshot))
                     })

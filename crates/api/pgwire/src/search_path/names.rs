@@ -10,7 +10,7 @@ use std::ops::Range;
 const NAMES_MAX: usize = 2_000;
 
 /// Starts of statements that a name follows. A longer one precedes its own start.
-const HEADS: [(&str, Object); 23] = [
+const HEADS: [(&str, Object); 25] = [
     ("INSERT INTO", Object::Table),
     ("UPDATE", Object::Table),
     ("TRUNCATE TABLE", Object::Table),
@@ -23,6 +23,8 @@ const HEADS: [(&str, Object); 23] = [
     ("DROP TABLE", Object::Table),
     ("DROP TOPIC", Object::Table),
     ("DROP VIEW", Object::Table),
+    ("DROP INDEX CONCURRENTLY", Object::Index),
+    ("DROP INDEX", Object::Index),
     ("DROP STREAM", Object::Stream),
     ("DROP MATERIALIZED VIEW", Object::Stream),
     ("SHOW COLUMNS IN", Object::Table),
@@ -112,6 +114,10 @@ impl Scanner<'_> {
             self.skip(&["ONLY"]);
             let name = self.name(*object);
             self.found.extend(name);
+            while *object == Object::Index && self.words.skip_over(",") {
+                let name = self.name(Object::Index);
+                self.found.extend(name);
+            }
         }
         Ok(())
     }

@@ -44,6 +44,7 @@ impl Part {
         let function = self.object.spec_as::<FunctionSpec>();
         match self.id().kind {
             Kind::Function => function.is_none_or(|spec| !spec.is_source()),
+            Kind::Index => false,
             kind => kind.is_sql() || kind == Kind::Rule,
         }
     }

@@ -61,6 +61,9 @@ pub struct NodeProblems {
     pub access: Arc<Access>,
     pub records: Records,
     pub resends: ResendHistory,
+    /// Set once the node runs SQL.
+    #[cfg(feature = "sql")]
+    pub engine: std::sync::OnceLock<std::sync::Weak<millstream_sql::Engine>>,
     pub last_survey: tokio::sync::Mutex<Survey>,
 }
 
@@ -88,6 +91,8 @@ impl NodeProblems {
         }
         problems.extend(self.of_replicas(&image));
         problems.extend(self.of_clock());
+        #[cfg(feature = "sql")]
+        problems.extend(self.of_indexes());
         let now = quorum.corrected_clock().now();
         let graph = self.access.graph();
         for status in self.host.shard_status() {
@@ -145,6 +150,27 @@ impl NodeProblems {
                 );
                 Problem::new(Kind::CertificateExpiry, subject, message)
             })
+    }
+
+    #[cfg(feature = "sql")]
+    fn of_indexes(&self) -> impl Iterator<Item = Problem> {
+        let engine = self.engine.get().and_then(std::sync::Weak::upgrade);
+        let all = engine
+            .into_iter()
+            .flat_map(|engine| engine.index_problems());
+        all.map(
+            |millstream_sql::IndexProblem {
+                 table,
+                 index,
+                 reason,
+             }| {
+                let message = format!(
+                    "queries of {table} on {} scan without the index {index}: {reason}",
+                    self.node()
+                );
+                Problem::new(Kind::IndexUnavailable, format!("topic {table}"), message)
+            },
+        )
     }
 
     fn of_users(&self) -> Option<Problem> {

@@ -171,7 +171,7 @@ impl Parts {
     #[cfg(feature = "sql")]
     fn with_sql(
         &self,
-        api: Api,
+        (api, problems): (Api, &NodeProblems),
         queries: &Tasks,
         other_nodes: Arc<ProcessingCalls>,
         functions: Arc<dyn FunctionRunner>,
@@ -212,6 +212,9 @@ impl Parts {
             sender: api.connectors.sender.clone(),
             environment: self.environment.clone(),
         }));
+        problems
+            .engine
+            .get_or_init(|| Arc::downgrade(&statements.engine()));
         statements.engine().use_lake(lake);
         statements.engine().use_buckets(Arc::new(StoredBuckets {
             access: self.access.clone(),
@@ -303,6 +306,8 @@ impl Parts {
                 lookup: Arc::new(QuorumSchemas(self.core.quorum.clone())),
             },
             resends: Default::default(),
+            #[cfg(feature = "sql")]
+            engine: Default::default(),
             last_survey: Default::default(),
             host: host.clone(),
         });
@@ -416,7 +421,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processi
         metrics: metrics.clone(),
         gauges: Arc::new(NodeGauges::new(problems.clone(), metrics.clone())),
         traffic: problems.traffic.clone(),
-        problems,
+        problems: problems.clone(),
         cluster,
         topics,
         groups: Arc::new(log.clone()),
@@ -443,7 +448,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processi
         dev: parts.dev(),
     };
     #[cfg(feature = "sql")]
-    let (api, postgres) = parts.with_sql(api, &queries, calls.clone(), functions)?;
+    let (api, postgres) = parts.with_sql((api, &problems), &queries, calls.clone(), functions)?;
     let processing = Processing {
         components: api.components.clone(),
         host,

@@ -9,18 +9,19 @@ pub const PRIMARY_KEY: &str = "primary.key";
 /// Returns the value of [`PRIMARY_KEY`] for these columns.
 #[must_use]
 pub fn primary_key_option(columns: &[String]) -> String {
-    let escaped = |name: &String| {
-        let mut text = String::new();
-        for letter in name.chars() {
-            if matches!(letter, '%' | ',') || letter.is_whitespace() {
-                let _ = write!(text, "%{:x};", u32::from(letter));
-            } else {
-                text.push(letter);
-            }
+    Vec::from_iter(columns.iter().map(|name| escaped(name))).join(",")
+}
+
+pub(super) fn escaped(name: &str) -> String {
+    let mut text = String::new();
+    for letter in name.chars() {
+        if matches!(letter, '%' | ',') || letter.is_whitespace() {
+            let _ = write!(text, "%{:x};", u32::from(letter));
+        } else {
+            text.push(letter);
         }
-        text
-    };
-    Vec::from_iter(columns.iter().map(escaped)).join(",")
+    }
+    text
 }
 
 /// Returns the columns in a value of [`PRIMARY_KEY`].
@@ -30,7 +31,7 @@ pub fn primary_key_columns(option: &str) -> Vec<String> {
     names.filter(|it| !it.is_empty()).map(unescaped).collect()
 }
 
-fn unescaped(name: &str) -> String {
+pub(super) fn unescaped(name: &str) -> String {
     let mut parts = name.split('%');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {

@@ -357,6 +357,12 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     .synonym("log.roll.ms")
     .fallback_synonyms(&[("log.roll.hours", 3_600_000)]),
     ConfigDef::new(
+        super::SQL_INDEXES,
+        List,
+        "",
+        "Indexes of a table or materialized view, such as `by_day day DESC id ASC`. CREATE INDEX and DROP INDEX change it.",
+    ),
+    ConfigDef::new(
         super::SKIP_BAD_RECORDS,
         Text,
         "",

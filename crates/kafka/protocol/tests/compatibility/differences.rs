@@ -345,6 +345,13 @@ pub const DIFFERENCES: &[Difference] = &[
     Difference {
         api: "CreateTopics",
         versions: "5-7",
+        field: "Topics[].Configs[sql.indexes]",
+        behavior: "an additional option",
+        reason: "it lists the indexes of a table",
+    },
+    Difference {
+        api: "CreateTopics",
+        versions: "5-7",
         field: "Topics[].Configs[sql.skip.bad.records]",
         behavior: "an additional option",
         reason: BAD_RECORDS,

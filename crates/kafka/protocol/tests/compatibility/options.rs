@@ -183,6 +183,13 @@ pub const OPTIONS: &[Difference] = &[
     Difference {
         api: "DescribeConfigs",
         versions: "all",
+        field: "Results[2].Configs[sql.indexes]",
+        behavior: "an additional option",
+        reason: "it lists the indexes of a table",
+    },
+    Difference {
+        api: "DescribeConfigs",
+        versions: "all",
         field: "Results[2].Configs[sql.skip.bad.records]",
         behavior: "an additional option",
         reason: BAD_RECORDS,

@@ -87,8 +87,9 @@ impl Target<'_> {
         if is_ready || value.source.as_deref().is_some_and(is_encoded) {
             return None;
         }
-        let is_parameter =
-            value.kind == Type::Unknown && matches!(value.expr, Expr::Placeholder(_));
+        let is_parameter = value.kind == Type::Unknown
+            && matches!(value.expr, Expr::Placeholder(_))
+            && !crate::slots::is_slot(&value.expr);
         let is_exact_number = value.kind.is_integer() || value.kind == Type::Numeric;
         let is_json = value.kind.is_json() || value.text().is_some_and(is_json_array);
         match &self.kind {

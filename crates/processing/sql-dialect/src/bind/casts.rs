@@ -5,6 +5,7 @@ use super::{Binder, Value, arrays, json, numbers, texts, times};
 use crate::SqlState;
 use crate::functions::kernel::KernelCall;
 use crate::signatures::{Context, can_cast, common_type};
+use crate::slots::{self, is_slot};
 use crate::types::{Category, Modifier, Type, Written, is_encoded};
 use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::Result;
@@ -67,6 +68,9 @@ impl Binder<'_> {
                 let is_read = value.kind.is_text() || value.kind.category() == Category::Number;
                 let number = match value.text() {
                     Some(text) if value.kind == Type::Unknown => Value::literal(text, Type::Text),
+                    None if value.kind == Type::Unknown && is_slot(&value.expr) => {
+                        self.convert(value, &Type::Text)?
+                    }
                     _ if is_read => value,
                     _ => self.convert(value, &Type::Numeric)?,
                 };
@@ -164,6 +168,15 @@ impl Binder<'_> {
 
     /// Returns a parameter in the type that it has got, or else as an unknown value.
     pub(super) fn parameter(&self, name: &str) -> Value {
+        if let Some((_, layout)) = slots::parse(name) {
+            let field = Arc::new(Field::new("", layout.clone(), false));
+            let slot = Placeholder::new_with_field(name.to_owned(), Some(field));
+            let kind = match layout {
+                DataType::Utf8 => Type::Unknown,
+                _ => Type::of_layout(&layout),
+            };
+            return Value::new(Expr::Placeholder(slot), kind, layout);
+        }
         let mut parameters = self.parameters.borrow_mut();
         let known = parameters.entry(name.to_owned()).or_default().as_ref();
         let kind = known.map_or(Type::Unknown, Type::of);
@@ -176,7 +189,9 @@ impl Binder<'_> {
         if value.is_null() || value.layout.is_null() {
             return Value::null(to.clone(), &null_layout(to));
         }
-        if let Expr::Placeholder(parameter) = &value.expr {
+        if is_slot(&value.expr) {
+            slots::check_target(to)?;
+        } else if let Expr::Placeholder(parameter) = &value.expr {
             let kind = match known_type(to) {
                 kind if kind.is_text() || kind.is_document() => Type::Text,
                 kind => kind,

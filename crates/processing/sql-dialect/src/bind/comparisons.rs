@@ -264,7 +264,7 @@ fn is_constant(item: &Expr) -> bool {
         Ok(match part {
             Expr::Column(_) | Expr::OuterReferenceColumn(..) | Expr::ScalarSubquery(_) => true,
             Expr::Literal(value, _) => value.is_null(),
-            other => other.is_volatile_node(),
+            other => other.is_volatile_node() || crate::slots::is_slot(other),
         })
     });
     matches!(varies, Ok(false))

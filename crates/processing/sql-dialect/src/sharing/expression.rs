@@ -230,7 +230,7 @@ fn always_computes(expr: &Expr, part: &Expr) -> bool {
 }
 
 /// Passes a body through the rules that it would have met in the plan.
-fn optimized(body: Expr, schema: &Arc<DFSchema>, place: &Place<'_>) -> Result<Expr> {
+pub(crate) fn optimized(body: Expr, schema: &Arc<DFSchema>, place: &Place<'_>) -> Result<Expr> {
     let rows = LogicalPlan::EmptyRelation(EmptyRelation {
         produce_one_row: true,
         schema: schema.clone(),

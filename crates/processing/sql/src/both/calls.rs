@@ -10,6 +10,7 @@
 //! An [`crate::Engine`] without [`Workers`] runs statements itself, as in a worker and in tests.
 
 pub(crate) mod batch;
+pub(crate) mod catalog_version;
 pub(crate) mod columns;
 pub(crate) mod continuous;
 pub(crate) mod files;

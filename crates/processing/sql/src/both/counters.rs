@@ -4,7 +4,7 @@ use crate::Error;
 use millstream_schema::{MisfitCounts, misfit_warning};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Counters of one running query. [`Self::stats`] reads them.
 #[derive(Debug, Default)]
@@ -25,6 +25,7 @@ pub(crate) struct Counters {
     pub(crate) notices: Mutex<Vec<String>>,
     /// Number of calls that the worker has made to the node.
     node_calls: AtomicU64,
+    has_kept_plan: AtomicBool,
     /// Error of a scan. An exchange between nodes would keep only its text.
     pub(crate) scan_error: Mutex<Option<Error>>,
 }
@@ -100,6 +101,9 @@ pub struct Stats {
     pub rows_returned: u64,
     /// Number of calls that the worker has made to the node.
     pub node_calls: u64,
+    /// Set if the query needed no planning.
+    #[serde(default)]
+    pub has_kept_plan: bool,
 }
 
 impl Counters {
@@ -111,6 +115,8 @@ impl Counters {
         self.batches_skipped
             .store(stats.batches_skipped, Ordering::Relaxed);
         self.node_calls.store(stats.node_calls, Ordering::Relaxed);
+        self.has_kept_plan
+            .store(stats.has_kept_plan, Ordering::Relaxed);
         for one in left_out {
             let subject = (one.topic.clone(), one.field.clone());
             self.raise(subject, (0, Source::Log), one.records);
@@ -220,6 +226,10 @@ impl Counters {
         self.bytes_read.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
+    pub(crate) fn note_kept_plan(&self) {
+        self.has_kept_plan.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn skip_batch(&self) {
         self.batches_skipped.fetch_add(1, Ordering::Relaxed);
     }
@@ -236,6 +246,7 @@ impl Counters {
             batches_skipped: self.batches_skipped.load(Ordering::Relaxed),
             rows_returned: self.rows_returned.load(Ordering::Relaxed),
             node_calls: self.node_calls.load(Ordering::Relaxed),
+            has_kept_plan: self.has_kept_plan.load(Ordering::Relaxed),
         }
     }
 }

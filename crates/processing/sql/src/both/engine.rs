@@ -4,6 +4,7 @@
 pub(crate) mod states;
 
 use crate::both::admission::Admission;
+use crate::both::calls::catalog_version::CatalogVersion;
 use crate::both::calls::statement::Call;
 use crate::both::catalog::{CATALOG, Catalog, PUBLIC};
 use crate::both::counters::Counters;
@@ -79,6 +80,7 @@ pub struct Engine {
     /// Slots of `SHOW QUERIES`, which must answer while all others are taken.
     pub(crate) listings: Admission,
     pub(crate) distribution: Distribution,
+    pub(crate) catalog_version: CatalogVersion,
     stores: Arc<Stores>,
     functions: OnceLock<FunctionPorts>,
     /// The worker processes, and this engine for their calls.
@@ -106,6 +108,7 @@ impl Engine {
             admission,
             listings,
             distribution: Distribution::default(),
+            catalog_version: CatalogVersion::default(),
             functions: OnceLock::new(),
             workers: OnceLock::new(),
         })
@@ -589,11 +592,21 @@ pub(crate) async fn physical_plan(
         Some(optimized) => optimized,
         None => optimize(state, logical)?,
     };
-    if crate::worker::files::plan::keeps_order(&optimized)? {
+    let physical = lowered(state, context, &optimized).await?;
+    Ok((optimized, physical))
+}
+
+/// Returns the physical form of an optimized plan, and adapts the options of `state` to it.
+pub(crate) async fn lowered(
+    state: &mut SessionState,
+    context: &Arc<Context>,
+    optimized: &LogicalPlan,
+) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+    if crate::worker::files::plan::keeps_order(optimized)? {
         state.config_mut().options_mut().execution.target_partitions = 1;
     }
     // Operators copy a constant for each row of a batch, so large constants need smaller batches.
-    let mut rows_max = if reads_topics(&optimized)? {
+    let mut rows_max = if reads_topics(optimized)? {
         BATCH_ROWS_MAX
     } else {
         SMALL_BATCH_ROWS_MAX
@@ -601,15 +614,15 @@ pub(crate) async fn physical_plan(
     if state.runtime_env().disk_manager.tmp_files_enabled() {
         rows_max = (context.limits.memory_bytes_max / BYTES_PER_BATCH_ROW).clamp(1, rows_max);
     }
-    let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(&optimized)?.max(1)).clamp(1, rows_max);
+    let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(optimized)?.max(1)).clamp(1, rows_max);
     if rows != state.config().batch_size() {
         *state.config_mut() = state.config().clone().with_batch_size(rows);
     }
     let mut physical = state
         .query_planner()
-        .create_physical_plan(&optimized, &*state)
+        .create_physical_plan(optimized, &*state)
         .await?;
-    let notices = crate::worker::files::plan::notices(context, &optimized, &physical)?;
+    let notices = crate::worker::files::plan::notices(context, optimized, &physical)?;
     context.counters.warn(notices);
     let fitting = if is_two_ended(&physical)? {
         TWO_ENDED_BATCH_ROWS
@@ -622,5 +635,5 @@ pub(crate) async fn physical_plan(
         *state.config_mut() = state.config().clone().with_batch_size(fitting);
         physical = shrink_filters(physical, fitting)?;
     }
-    Ok((optimized, physical))
+    Ok(physical)
 }

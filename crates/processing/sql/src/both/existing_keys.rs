@@ -1,10 +1,7 @@
 //! The lookup of keys for an `INSERT`. The node reads the table's index itself, without a worker.
 
-use crate::both::catalog::{Catalog, PUBLIC};
 use crate::both::index::selection::{Keys, Selection};
-use crate::both::key_lookup::plan::indexed;
-use crate::{Engine, Error, Meaning};
-use datafusion::catalog::CatalogProvider;
+use crate::{Engine, Error};
 
 /// Result of [`Engine::find_key`].
 pub enum FoundKey {
@@ -22,12 +19,7 @@ impl Engine {
     /// The table cannot be read.
     pub async fn find_key(&self, table: &str, keys: Vec<Vec<u8>>) -> Result<FoundKey, Error> {
         let context = self.context();
-        let Some(tables) = Catalog(context.clone(), Meaning::CURRENT).schema(PUBLIC) else {
-            return Ok(FoundKey::Unknown);
-        };
-        let provider = tables.table(table).await;
-        let provider = provider.map_err(|error| context.explain(error))?;
-        let Some(table) = provider.and_then(|provider| indexed(provider.as_ref())) else {
+        let Some(table) = context.indexed(table).await? else {
             return Ok(FoundKey::Unknown);
         };
         let selection = Selection {

@@ -92,6 +92,11 @@ impl Log {
         access.is_none_or(|access| access.may(Right::Read, topic))
     }
 
+    pub(crate) fn may_describe(&self, name: &str) -> bool {
+        let access = self.access.as_ref();
+        access.is_none_or(|access| access.may(Right::Describe, name))
+    }
+
     /// Hides the topics that a caller may not describe.
     pub(crate) fn restrict(&mut self, access: Arc<dyn Access>) {
         self.access = Some(access);
@@ -180,7 +185,7 @@ impl Log {
             topics.extend(self.pending.new_tables().map(|table| table.topic.clone()));
             topics.sort_by(|one, other| one.name.cmp(&other.name));
         }
-        topics.retain(|topic| self.is_visible(topic));
+        topics.retain(|topic| self.may_describe(&topic.name));
         topics
     }
 
@@ -316,12 +321,6 @@ impl Log {
         let ranges = self.run(async move { topics.offsets_after(partition, time).await });
         // The ranges only save work, and the scan reports errors.
         Ok(ranges.await?.unwrap_or_default())
-    }
-
-    fn is_visible(&self, topic: &TopicView) -> bool {
-        self.access
-            .as_ref()
-            .is_none_or(|access| access.may(Right::Describe, &topic.name))
     }
 
     async fn run<T: Send + 'static>(

@@ -5,6 +5,7 @@ pub(crate) mod access;
 pub(crate) mod add_columns;
 pub(crate) mod command;
 pub(crate) mod create_function;
+pub(crate) mod create_index;
 pub(crate) mod declaration;
 pub(crate) mod frontend;
 pub(crate) mod insert_target;

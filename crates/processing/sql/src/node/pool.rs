@@ -1,5 +1,6 @@
 //! The worker processes of a node. A worker runs one statement at a time, so a death has one cause.
 
+use crate::both::calls::catalog_version::SentAnswers;
 use crate::both::calls::files::QueryFiles;
 use crate::both::calls::lease::{KillSwitch, LEASE_BYTES_MIN, Refusal, StateMemory, UserShares};
 use crate::both::calls::link::Link;
@@ -344,6 +345,10 @@ impl Worker {
 
     pub(crate) fn link(&self) -> &Link {
         &self.process.switch.link
+    }
+
+    pub(crate) fn sent_answers(&self) -> &Mutex<SentAnswers> {
+        &self.process.sent
     }
 
     /// Returns the cause of the worker's death, or `None` while it lives.

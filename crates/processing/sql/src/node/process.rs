@@ -1,6 +1,7 @@
 //! The node's handle to a worker process: its start, its end, and the cause of its death.
 
 use crate::Error;
+use crate::both::calls::catalog_version::SentAnswers;
 use crate::both::calls::lease::{KillSwitch, StateMemory, WorkerLease};
 use crate::both::calls::link::{Channel, Link, Side};
 use crate::both::calls::message::Message;
@@ -40,6 +41,7 @@ pub(crate) struct Process {
     pub(crate) services: Arc<Mutex<Option<Arc<Services>>>>,
     /// The last time at which the pool has read the size of the process.
     pub(crate) measured_at: Mutex<Duration>,
+    pub(crate) sent: Mutex<SentAnswers>,
 }
 
 impl Process {
@@ -73,6 +75,7 @@ impl Process {
             memory: Arc::downgrade(&memory),
             services: Arc::default(),
             measured_at: Mutex::default(),
+            sent: Mutex::default(),
         };
         let holder: Weak<dyn Holder> = process.memory.clone();
         memory.lease.set_holder(holder);

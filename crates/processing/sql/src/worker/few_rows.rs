@@ -1,4 +1,4 @@
-//! Finds the queries that read *few rows*: constants, and rows of tables by their keys. Planning
+//! Finds the queries that read *few rows*: constants, and rows of tables by an index. Planning
 //! costs them more than their rows do. So they get one pass of a few logical rules and a single
 //! stream, which needs none of DataFusion's physical rules.
 //!
@@ -8,13 +8,15 @@
 use crate::both::limits::BATCH_ROWS_MAX;
 use crate::both::topic::latest::LatestTable;
 use crate::both::view::table::ViewTable;
-use crate::worker::topic::latest::wanted::selects_keys;
 use datafusion::catalog::TableProvider;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::config::ConfigOptions;
 use datafusion::datasource::source_as_provider;
 use datafusion::execution::SessionState;
-use datafusion::logical_expr::{Expr, JoinType, LogicalPlan, Sort, TableScan};
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, JoinType, LogicalPlan, Operator, Sort, TableScan,
+};
+use millstream_types::DeclaredIndex;
 use std::any::Any;
 
 /// A larger plan is not tried, because a failed trial wastes a pass.
@@ -42,7 +44,7 @@ pub(crate) const fn is_chosen(options: &ConfigOptions) -> bool {
 }
 
 /// Returns whether a plan is small, has no subquery, and reads only tables with a key.
-fn is_candidate(plan: &LogicalPlan) -> bool {
+pub(crate) fn is_candidate(plan: &LogicalPlan) -> bool {
     let mut operators = 0;
     let visited = plan.apply_with_subqueries(|node| {
         operators += 1;
@@ -72,9 +74,16 @@ fn has_few_rows(plan: &LogicalPlan) -> bool {
             false
         }
         P::Values(_) | P::EmptyRelation(_) => true,
-        P::TableScan(scan) => first_key_column(plan).is_some_and(|key| {
-            let key = [key];
-            is_few(scan.fetch) || scan.filters.iter().any(|one| selects_keys(one, &key))
+        P::TableScan(scan) => first_columns(plan).iter().any(|key| {
+            let is_bounded_by = |sides: [Operator; 2]| {
+                let mut comparisons = scan.filters.iter().filter_map(|it| comparison(it, key));
+                comparisons.any(|op| sides.contains(&op))
+            };
+            is_few(scan.fetch)
+                || scan.filters.iter().any(|one| lists_values(one, key))
+                || (is_bounded_by([Operator::Gt, Operator::GtEq])
+                    && is_bounded_by([Operator::Lt, Operator::LtEq])
+                    && scan.filters.iter().any(has_slot))
         }),
         P::Sort(sort) => {
             let is_by_key = sort
@@ -109,27 +118,86 @@ fn has_few_rows(plan: &LogicalPlan) -> bool {
     }
 }
 
-fn is_key(expr: &Expr, rows: &LogicalPlan) -> bool {
-    let column = expr.try_as_col();
-    column.is_some_and(|column| first_key_column(rows).is_some_and(|key| key == column.name))
+/// A plan with slots is kept, which saves more than a second stream could.
+fn has_slot(filter: &Expr) -> bool {
+    let found = filter.exists(|part| Ok(matches!(part, Expr::Placeholder(_))));
+    found.unwrap_or(false)
 }
 
-/// Returns `None` unless a plan only filters and projects a table with a key.
-fn first_key_column(plan: &LogicalPlan) -> Option<String> {
-    use LogicalPlan as P;
-    match plan {
-        P::Projection(_) | P::Filter(_) | P::SubqueryAlias(_) => {
-            first_key_column(plan.inputs().pop()?)
-        }
-        P::TableScan(scan) => {
-            let table = source_as_provider(&scan.source).ok()?;
-            match as_view(table.as_ref()) {
-                Some(view) => view.key_columns().first().cloned(),
-                None => LatestTable::primary_key(table.as_ref()).into_iter().next(),
-            }
+fn is_key(expr: &Expr, rows: &LogicalPlan) -> bool {
+    column_of(expr).is_some_and(|name| first_columns(rows).iter().any(|key| key == name))
+}
+
+/// Returns the column that an expression casts, converts to its key, or reads a field of.
+fn column_of(expr: &Expr) -> Option<&str> {
+    match expr {
+        Expr::Column(column) => Some(&column.name),
+        Expr::Cast(cast) => column_of(&cast.expr),
+        Expr::ScalarFunction(call) if ["get_field", "numeric_key"].contains(&call.name()) => {
+            column_of(call.args.first()?)
         }
         _ => None,
     }
+}
+
+const fn is_constant(expr: &Expr) -> bool {
+    matches!(expr, Expr::Literal(..) | Expr::Placeholder(_))
+}
+
+/// Returns the operator with which a filter compares a column with a constant on its right.
+fn comparison(filter: &Expr, column: &str) -> Option<Operator> {
+    let Expr::BinaryExpr(BinaryExpr { left, op, right }) = filter else {
+        return None;
+    };
+    let sides = [(left, Some(*op), right), (right, op.swap(), left)];
+    let mut sides = sides.into_iter();
+    sides
+        .find(|(one, _, other)| column_of(one) == Some(column) && is_constant(other))?
+        .1
+}
+
+/// Returns whether a filter is `=`, `IN`, or several of them with `OR`.
+fn lists_values(filter: &Expr, column: &str) -> bool {
+    match filter {
+        Expr::InList(list) => {
+            !list.negated
+                && column_of(&list.expr) == Some(column)
+                && list.list.iter().all(is_constant)
+        }
+        Expr::BinaryExpr(binary) if binary.op == Operator::Or => {
+            // A null in a list has this form.
+            let is_null = binary.right.as_literal().is_some_and(|it| it.is_null());
+            lists_values(&binary.left, column) && (is_null || lists_values(&binary.right, column))
+        }
+        _ => comparison(filter, column) == Some(Operator::Eq),
+    }
+}
+
+/// Returns the first column of each index, or none unless a plan only filters and projects a table
+/// with a key.
+fn first_columns(plan: &LogicalPlan) -> Vec<String> {
+    use LogicalPlan as P;
+    let scan = match plan {
+        P::Projection(_) | P::Filter(_) | P::SubqueryAlias(_) => {
+            return first_columns(plan.inputs()[0]);
+        }
+        P::TableScan(scan) => source_as_provider(&scan.source).ok(),
+        _ => None,
+    };
+    let Some(table) = scan.as_deref() else {
+        return Vec::new();
+    };
+    let (key, topic) = match (
+        as_view(table),
+        (table as &dyn Any).downcast_ref::<LatestTable>(),
+    ) {
+        (Some(view), _) => (view.key_columns().to_vec(), &view.table.topic),
+        (None, Some(latest)) => (latest.table.declared_key(), &latest.table.topic),
+        (None, None) => return Vec::new(),
+    };
+    let declared = DeclaredIndex::all(&topic.configs).into_iter();
+    let declared = declared.filter_map(|index| Some(index.columns.into_iter().next()?.name));
+    key.into_iter().take(1).chain(declared).collect()
 }
 
 fn has_key(scan: &TableScan) -> bool {

@@ -1,6 +1,7 @@
 //! Plans one statement of a session: parameters, the frontend's rewrites, views, and the check of
 //! the right to read.
 
+use crate::both::calls::catalog_version::KnownCatalog;
 use crate::both::catalog::CATALOG;
 use crate::both::engine::execute_plan;
 use crate::both::key_lookup::plan::LookupPlan;
@@ -12,16 +13,19 @@ use crate::both::session::parameters::Parameter;
 use crate::both::session::saved_views::WithViews;
 use crate::both::session::{Goal, Request, Session, parameters, show};
 use crate::both::view::bindings::VIEW_DEPTH_MAX;
+use crate::worker::kept::{KeptPlan, Shape, Terms, findings};
 use crate::worker::stream::compile::refuse_encoded;
-use crate::worker::without_rule;
-use crate::{Error, Purpose};
+use crate::worker::{few_rows, without_rule};
+use crate::{Error, Purpose, Stats};
 use arrow::datatypes::SchemaRef;
 use datafusion::error::DataFusionError;
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::EmptyRecordBatchStream;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
+use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use millstream_sql_dialect::{Planned, check_distinct, name_columns, parse_query};
 use millstream_upgrade::Meaning;
 use parking_lot::Mutex;
@@ -43,6 +47,8 @@ pub(crate) struct Planner {
     has_views: Arc<AtomicBool>,
     /// Set after the check of permissions. Later lookups of tables come from `information_schema`.
     is_planned: Arc<AtomicBool>,
+    /// Set if the frontend has added parts of the caller's session to the plan.
+    is_personal: Arc<AtomicBool>,
 }
 
 impl Planner {
@@ -55,6 +61,7 @@ impl Planner {
             planned_views: Arc::default(),
             has_views: Arc::default(),
             is_planned: Arc::default(),
+            is_personal: Arc::default(),
         }
     }
 
@@ -63,9 +70,109 @@ impl Planner {
         request: Request,
         goal: Goal,
     ) -> Result<SendableRecordBatchStream, Error> {
-        self.stream(request, goal)
+        let known = self.known_catalog();
+        let shape = known.as_ref().and_then(|_| Shape::of(&request));
+        if let Some((known, shape)) = known.zip(shape.as_ref()) {
+            if matches!(goal, Goal::Rows | Goal::RowsAndLookup)
+                && let Some(plan) = known.plans.find(shape)
+                && let Some(rows) = self.run_kept(&plan, shape, &request).await
+            {
+                return Ok(rows);
+            }
+            if let Some((schema, terms)) = known.plans.description(shape, &goal).as_deref()
+                && terms.apply(&request, &self.context).is_ok()
+            {
+                return Ok(empty(schema.clone()));
+            }
+        }
+        let rows = self.stream(request, goal, shape).boxed().await;
+        rows.map_err(|error| self.context.explain(error))
+    }
+
+    /// Returns `None` outside of a worker, and if every query must use the disk.
+    fn known_catalog(&self) -> Option<Arc<KnownCatalog>> {
+        let known = self.session.engine.proxy()?.known_catalog();
+        known.filter(|_| !self.context.limits.spills_at_once)
+    }
+
+    /// Returns the rows of a kept plan, or those of a fresh one if that fails before its first row.
+    async fn run_kept(
+        &self,
+        plan: &KeptPlan,
+        shape: &Shape,
+        request: &Request,
+    ) -> Option<SendableRecordBatchStream> {
+        let now_ms = (*self.session.engine.proxy()?.query_time_ms.lock())?;
+        let mut rows = plan
+            .start(request, (shape, now_ms), &self.context)
             .await
-            .map_err(|error| self.context.explain(error))
+            .ok()?;
+        let planner = self.clone();
+        let request = request.clone();
+        let rows = async move {
+            loop {
+                match rows.next().await {
+                    Some(Ok(batch)) if batch.num_rows() == 0 => {}
+                    Some(Err(_)) => break,
+                    first => {
+                        planner.context.counters.note_kept_plan();
+                        let rest = first.is_some().then_some(rows);
+                        return Ok(stream::iter(first)
+                            .chain(stream::iter(rest).flatten())
+                            .boxed());
+                    }
+                }
+            }
+            drop(rows);
+            planner.context.counters.set(Stats::default(), &[]);
+            let fresh = planner.stream(request, Goal::Rows, None).boxed().await;
+            fresh.map(StreamExt::boxed)
+        };
+        let rows = RecordBatchStreamAdapter::new(plan.schema.clone(), rows.try_flatten_stream());
+        Some(Box::pin(rows))
+    }
+
+    /// Lets the worker keep a plan of the statement, whose fresh one has the columns `schema`.
+    async fn learn(&self, request: &Request, shape: &Shape, schema: SchemaRef) {
+        let Some(known) = self.known_catalog() else {
+            return;
+        };
+        let plan = async |places: &[bool]| {
+            let context = self.session.context_in(request.semantics(), request);
+            let planner = Self::new(self.session.clone(), context);
+            let plan = KeptPlan::new(planner, request, (shape, places), schema).await;
+            plan.inspect_err(|error| tracing::debug!(%error, "a plan is not kept"))
+                .ok()
+        };
+        known.plans.learn(shape, plan).await;
+    }
+
+    /// Returns the answer to a goal without rows, and keeps it for the statement `shape`.
+    fn described(
+        &self,
+        (request, goal): (&Request, &Goal),
+        shape: Option<&Shape>,
+        schema: SchemaRef,
+    ) -> SendableRecordBatchStream {
+        if let Some((known, shape)) = self.known_catalog().zip(shape)
+            && shape.is_query()
+            && let Some(terms) = Terms::of(self, findings(request))
+        {
+            known
+                .plans
+                .keep_description(shape, goal, (schema.clone(), terms));
+        }
+        empty(schema)
+    }
+
+    pub(crate) fn is_personal(&self) -> bool {
+        self.is_personal.load(Ordering::Relaxed)
+    }
+
+    /// Returns the plain views that have been planned.
+    pub(crate) fn view_names(&self) -> Vec<String> {
+        let views = self.planned_views.lock();
+        views.keys().map(|(name, _)| name.clone()).collect()
     }
 
     pub(crate) fn is_planned(&self) -> bool {
@@ -120,6 +227,7 @@ impl Planner {
         &self,
         request: Request,
         goal: Goal,
+        shape: Option<Shape>,
     ) -> Result<SendableRecordBatchStream, DataFusionError> {
         let mut state = self.state()?;
         if cfg!(debug_assertions) {
@@ -130,9 +238,13 @@ impl Planner {
             Goal::ParameterTypes => {
                 // The statement reports its errors when it runs.
                 let planned = self.plan(&mut state, &request, &goal).await;
+                let is_small = planned
+                    .as_ref()
+                    .is_ok_and(|it| few_rows::is_candidate(&it.plan));
                 let inferred = planned.map(|it| it.parameters).unwrap_or_default();
                 let types = parameters::types(&inferred, request.parameters.len());
-                return Ok(empty(Arc::new(types)));
+                let shape = shape.as_ref().filter(|_| is_small);
+                return Ok(self.described((&request, &goal), shape, Arc::new(types)));
             }
             Goal::View(name) => {
                 let plan = self
@@ -146,18 +258,24 @@ impl Planner {
             }
         };
         if goal == Goal::RowsAndLookup && LookupPlan::of(&plan).is_some() {
-            let lookup = self.lookup(&mut state, request).await;
+            let lookup = self.lookup(&mut state, request.clone()).await;
             *self.context.lookup.lock() = lookup;
         }
+        let shape = shape.filter(|_| few_rows::is_candidate(&plan));
         if matches!(goal, Goal::Rows | Goal::RowsAndLookup) {
             self.is_planned.store(true, Ordering::Relaxed);
-            return execute_plan(state, &self.context, plan, purpose).await;
+            let rows = execute_plan(state, &self.context, plan, purpose).await?;
+            if let Some(shape) = shape {
+                self.learn(&request, &shape, rows.schema()).boxed().await;
+            }
+            return Ok(rows);
         }
         let analyzed =
             state
                 .analyzer()
                 .execute_and_check(plan, state.config_options(), |_, _| {})?;
-        Ok(empty(analyzed.schema().inner().clone()))
+        let schema = analyzed.schema().inner().clone();
+        Ok(self.described((&request, &goal), shape.as_ref(), schema))
     }
 
     /// Plans a key lookup again without the values of its parameters.
@@ -191,7 +309,17 @@ impl Planner {
         goal: &Goal,
     ) -> Result<Planned, DataFusionError> {
         let show_query = show::query(&request.sql, &self.context).await?;
-        let mut statement = parse_query(show_query.as_ref().unwrap_or(&request.sql), self.meaning)?;
+        let statement = parse_query(show_query.as_ref().unwrap_or(&request.sql), self.meaning)?;
+        self.plan_parsed(state, request, goal, statement).await
+    }
+
+    pub(crate) async fn plan_parsed(
+        &self,
+        state: &mut SessionState,
+        request: &Request,
+        goal: &Goal,
+        mut statement: Statement,
+    ) -> Result<Planned, DataFusionError> {
         if matches!(request.purpose, Purpose::NewTable) {
             name_columns(state, &mut statement).await?;
         }
@@ -207,7 +335,8 @@ impl Planner {
                 // not need the right to read them.
                 let context = self.session.context_in(Default::default(), request);
                 let relations = Relations(Self::new(self.session.clone(), context));
-                frontend.prepare(sql, state, &relations).await?;
+                let is_general = frontend.prepare(sql, state, &relations).await?;
+                self.is_personal.store(!is_general, Ordering::Relaxed);
             }
             if matches!(sql, Sql::ExplainTable { .. } | Sql::ShowColumns { .. }) {
                 right = Right::Describe;
@@ -236,7 +365,7 @@ impl Planner {
         Ok(planned)
     }
 
-    fn state(&self) -> Result<SessionState, Error> {
+    pub(crate) fn state(&self) -> Result<SessionState, Error> {
         let state = self.session.engine.session(&self.context)?;
         state
             .catalog_list()

@@ -1,5 +1,6 @@
 //! The ports of a worker's engine, as calls to the node. A worker cannot write to the log.
 
+use crate::both::calls::catalog_version::KnownCatalog;
 use crate::both::calls::columns::decode_columns;
 use crate::both::calls::link::Link;
 use crate::both::calls::message::Message;
@@ -40,6 +41,8 @@ pub(crate) struct Proxy {
     pub(crate) load_frontend: LoadFrontend,
     /// Answers by lookup during a query. Continuous statements must see changes, and have `None`.
     cache: Mutex<Option<HashMap<Bytes, Message>>>,
+    /// That of the last query, with a flag that is set while it may be used.
+    catalog: Mutex<(Arc<KnownCatalog>, bool)>,
     /// Time of the node at the start of the running query.
     pub(crate) query_time_ms: Mutex<Option<i64>>,
 }
@@ -50,6 +53,7 @@ impl Proxy {
             link,
             load_frontend,
             cache: Mutex::default(),
+            catalog: Mutex::default(),
             query_time_ms: Mutex::default(),
         }
     }
@@ -57,6 +61,22 @@ impl Proxy {
     /// Forgets all answers, and sets whether new ones are kept.
     pub(crate) fn set_caching(&self, is_caching: bool) {
         *self.cache.lock() = is_caching.then(HashMap::new);
+        self.catalog.lock().1 = false;
+    }
+
+    /// Like [`Self::set_caching`], and keeps all that is known of this version of the catalog.
+    pub(crate) fn begin_query(&self, version: Option<u64>) {
+        self.set_caching(true);
+        let (known, is_current) = &mut *self.catalog.lock();
+        *is_current = version.is_some();
+        if let Some(version) = version.filter(|it| *it != known.version) {
+            *known = Arc::new(KnownCatalog::new(version));
+        }
+    }
+
+    pub(crate) fn known_catalog(&self) -> Option<Arc<KnownCatalog>> {
+        let (known, is_current) = &*self.catalog.lock();
+        is_current.then(|| known.clone())
     }
 
     pub(crate) fn view_spec(&self, name: &str) -> Option<StreamSpec> {
@@ -73,10 +93,15 @@ impl Proxy {
 
     /// Keeps answers that came with a query, each after its lookup.
     pub(crate) fn preload(&self, parts: Vec<Bytes>) {
+        let known = self.known_catalog();
         if let Some(cache) = self.cache.lock().as_mut() {
             for [lookup, json] in parts.as_chunks::<2>().0.iter().cloned() {
-                let parts = Vec::new();
-                cache.entry(lookup).or_insert(Message { json, parts });
+                let answer = Message {
+                    json,
+                    parts: Vec::new(),
+                };
+                known.iter().for_each(|it| it.remember(&lookup, &answer));
+                cache.entry(lookup).or_insert(answer);
             }
         }
     }
@@ -165,7 +190,17 @@ impl Proxy {
         {
             return answer.head();
         }
-        let answer = wait(self.link.call("lookup", request))?;
+        let known = self.known_catalog();
+        let answer = match known.as_ref().and_then(|it| it.answer(&request.json)) {
+            Some(answer) => answer,
+            None => {
+                let answer = wait(self.link.call("lookup", request.clone()))?;
+                known
+                    .iter()
+                    .for_each(|it| it.remember(&request.json, &answer));
+                answer
+            }
+        };
         self.remember(lookup, answer.clone());
         answer.head()
     }

@@ -172,7 +172,7 @@ pub(crate) fn copy_source(topic: &TopicView, partition: TopicPartition) -> CopyS
         topic: topic.name.clone(),
         partition,
         prefix: b"",
-        purpose: "present",
+        purpose: "present".to_owned(),
         limits: Limits {
             cache_bytes: bytes,
             buffer_bytes: bytes,

@@ -340,7 +340,7 @@ impl SourceHandle {
                 let source = TopicSource {
                     topic,
                     prefix: b"",
-                    purpose: "snapshot",
+                    purpose: "snapshot".to_owned(),
                     memory_bytes: context.runtime.memory.size().scale(COPY_MEMORY_BYTES),
                 };
                 TopicCopy::open(&Copies::new(&context), &source).await?

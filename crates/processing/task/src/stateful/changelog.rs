@@ -252,7 +252,7 @@ pub(crate) fn copy_source(key: &DeploymentKey, partition: TopicPartition) -> Cop
         topic: topic_name(key),
         partition,
         prefix: ENTRY,
-        purpose: STATE_PURPOSE,
+        purpose: STATE_PURPOSE.to_owned(),
         // The node only writes to it.
         limits: millstream_local_copy::Limits {
             cache_bytes: 1 << 20,

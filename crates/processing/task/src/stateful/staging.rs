@@ -208,7 +208,7 @@ impl StatefulTask<'_, View> {
         let source = TopicSource {
             topic,
             prefix,
-            purpose: "replacement",
+            purpose: "replacement".to_owned(),
             memory_bytes: (limit / 32).min(size.scale(SMALL_BYTES_MAX)),
         };
         let copies = Copies::new(&self.job.context);

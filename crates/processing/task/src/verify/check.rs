@@ -106,7 +106,7 @@ impl Check {
         let source = TopicSource {
             topic,
             prefix: &[],
-            purpose: "verify",
+            purpose: "verify".to_owned(),
             memory_bytes: Self::MEMORY_BYTES / 2,
         };
         let copies = self.host.copies().temporary().await;

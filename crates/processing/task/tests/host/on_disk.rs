@@ -183,7 +183,7 @@ impl Table {
             partition: topic.topic_partitions().next().unwrap(),
             topic: topic.name,
             prefix: b"k",
-            purpose: "test",
+            purpose: "test".to_owned(),
             limits: Limits::default(),
         };
         let host = node.start();

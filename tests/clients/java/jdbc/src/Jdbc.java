@@ -61,6 +61,9 @@ public class Jdbc {
         expect(List.of("place", "line"), column(metadata.getBestRowIdentifier(null, "public", "stops", 0, false), "COLUMN_NAME"));
         expect(false, metadata.getImportedKeys(null, "public", "trips").next());
         expect(false, metadata.getIndexInfo(null, "public", "trips", false, false).next());
+        metadata.getConnection().createStatement().execute("CREATE INDEX by_place ON stops (place DESC)");
+        expect(List.of("line", "place", "place"), column(metadata.getIndexInfo(null, "public", "stops", false, false), "COLUMN_NAME"));
+        expect(List.of("A", "A", "D"), column(metadata.getIndexInfo(null, "public", "stops", false, false), "ASC_OR_DESC"));
         expect(true, column(metadata.getTypeInfo(), "TYPE_NAME").contains("numeric"));
         expect(true, metadata.getSQLKeywords().contains("ilike"));
         expect(Connection.TRANSACTION_READ_COMMITTED, metadata.getConnection().getTransactionIsolation());

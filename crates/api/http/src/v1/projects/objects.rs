@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// Kinds that statements create.
-pub const SQL_KINDS: [&str; 3] = ["stream", "view", "sql-function"];
+pub const SQL_KINDS: [&str; 4] = ["stream", "view", "sql-function", "index"];
 
 /// Returns whether `project.toml` has a kind. Statements and options of topics create the others.
 pub fn is_declared(kind: &About) -> bool {

@@ -114,6 +114,12 @@ pub(super) const DEFINITIONS: &[Definition] = &[
          indisready=true indislive=true indisreplident=false indkey:ints indcollation:ints indclass:ints indoption:ints
          indexprs indpred",
     ),
+    table("pg_am", keys::methods, "oid:int amname amhandler amtype=i"),
+    table(
+        "pg_opclass",
+        keys::operator_classes,
+        "oid:int opcmethod:int opcname opcnamespace=11 opcowner=10 opcfamily=0 opcintype=0 opcdefault=true opckeytype=0",
+    ),
     table("pg_indexes", keys::index_definitions, "schemaname tablename indexname tablespace indexdef"),
     table(
         "schemata",
@@ -183,7 +189,7 @@ fn classes(snapshot: &Snapshot) -> Vec<Value> {
         let namespace = snapshot.namespaces.get(&relation.schema);
         json!({
             "oid": oid, "relname": relation.name, "relnamespace": namespace, "relkind": kind,
-            "relhasindex": !relation.key.is_empty(),
+            "relhasindex": !(relation.key.is_empty() && relation.indexes.is_empty()),
         })
     };
     let indexes = keys::index_classes(snapshot);
@@ -248,7 +254,7 @@ fn of_kind(snapshot: &Snapshot, kind: RelationKind, prefix: &str) -> Vec<Value> 
         let owner = format!("{prefix}owner");
         json!({
             "schemaname": relation.schema, name: relation.name, owner: snapshot.settings.user,
-            "definition": relation.definition, "hasindexes": !relation.key.is_empty(),
+            "definition": relation.definition, "hasindexes": !(relation.key.is_empty() && relation.indexes.is_empty()),
         })
     };
     snapshot

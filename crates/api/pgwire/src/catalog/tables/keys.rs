@@ -1,11 +1,16 @@
-//! Rows about primary keys. As in PostgreSQL, each key is a constraint and a unique index.
+//! Rows about primary keys and indexes. As in PostgreSQL, each key is a constraint and a unique index.
 
-use crate::catalog::snapshot::{Snapshot, Table};
+use crate::catalog::snapshot::{Index, Snapshot, Table};
 use serde_json::{Value, json};
+
+/// The oid of the access method `btree` in PostgreSQL.
+const BTREE: i32 = 403;
+/// The flags of `DESC` and `NULLS FIRST` in `indoption`.
+const DESCENDING: i32 = 3;
 
 pub(super) fn constraints(snapshot: &Snapshot) -> Vec<Value> {
     let row = |table: &Table| {
-        let numbers = table.key_numbers()?;
+        let numbers = table.indexes().next()?.numbers()?;
         Some(json!({
             "oid": table.key_oid(), "conname": table.key_name(), "conrelid": table.oid, "conindid": table.key_oid(),
             "connamespace": snapshot.namespaces.get(&table.relation.schema), "conkey": numbers,
@@ -15,32 +20,48 @@ pub(super) fn constraints(snapshot: &Snapshot) -> Vec<Value> {
 }
 
 pub(super) fn indexes(snapshot: &Snapshot) -> Vec<Value> {
-    let row = |table: &Table| {
-        let numbers = table.key_numbers()?;
+    let row = |index: Index<'_>| {
+        let numbers = index.numbers()?;
         let zeros = vec![0; numbers.len()];
+        let options = Vec::from_iter(
+            index
+                .columns
+                .iter()
+                .map(|it| DESCENDING * i32::from(it.is_descending)),
+        );
         Some(json!({
-            "indexrelid": table.key_oid(), "indrelid": table.oid, "indnatts": numbers.len(), "indnkeyatts": numbers.len(),
-            "indkey": numbers, "indcollation": zeros, "indclass": zeros, "indoption": zeros,
+            "indexrelid": index.oid, "indrelid": index.table.oid, "indnatts": numbers.len(), "indnkeyatts": numbers.len(),
+            "indisprimary": index.is_primary(), "indisunique": index.is_primary(),
+            "indkey": numbers, "indcollation": zeros, "indclass": zeros, "indoption": options,
         }))
     };
-    snapshot.keyed().filter_map(row).collect()
+    snapshot.indexes().filter_map(row).collect()
 }
 
 pub(super) fn index_classes(snapshot: &Snapshot) -> impl Iterator<Item = Value> {
-    snapshot.keyed().map(|table| {
-        let namespace = snapshot.namespaces.get(&table.relation.schema);
-        json!({"oid": table.key_oid(), "relname": table.key_name(), "relnamespace": namespace, "relkind": "i"})
+    snapshot.indexes().map(|index| {
+        let namespace = snapshot.namespaces.get(&index.table.relation.schema);
+        json!({"oid": index.oid, "relname": index.name, "relnamespace": namespace, "relkind": "i", "relam": BTREE})
     })
 }
 
 pub(super) fn index_definitions(snapshot: &Snapshot) -> Vec<Value> {
-    let row = |table: &Table| {
+    let row = |index: Index<'_>| {
         json!({
-            "schemaname": table.relation.schema, "tablename": table.relation.name, "indexname": table.key_name(),
-            "indexdef": table.index_definition(),
+            "schemaname": index.table.relation.schema, "tablename": index.table.relation.name, "indexname": index.name,
+            "indexdef": index.definition(),
         })
     };
-    snapshot.keyed().map(row).collect()
+    snapshot.indexes().map(row).collect()
+}
+
+pub(super) fn methods(_: &Snapshot) -> Vec<Value> {
+    vec![json!({"oid": BTREE, "amname": "btree"})]
+}
+
+/// Every column of an index has this one class.
+pub(super) fn operator_classes(_: &Snapshot) -> Vec<Value> {
+    vec![json!({"oid": 0, "opcmethod": BTREE, "opcname": "default_ops"})]
 }
 
 pub(super) fn standard_constraint(table: &Table) -> Value {

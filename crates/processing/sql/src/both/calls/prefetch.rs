@@ -60,8 +60,12 @@ pub(crate) fn answers(session: &Session, lookups: Vec<Lookup>) -> impl Iterator<
 }
 
 /// Returns the answers that go with a query. It takes every word that names a topic or a plain view
-/// for a table.
-pub(crate) fn expected_answers(session: &Session, request: &Request) -> Vec<Bytes> {
+/// for a table. `lacks` tells whether the worker needs the answer to a lookup.
+pub(crate) fn expected_answers(
+    session: &Session,
+    request: &Request,
+    mut lacks: impl FnMut(&Bytes) -> bool,
+) -> Vec<Bytes> {
     let mut lookups = Vec::new();
     let mut readable = Vec::new();
     for name in tables(session, names(&request.sql), TABLES_MAX) {
@@ -76,6 +80,7 @@ pub(crate) fn expected_answers(session: &Session, request: &Request) -> Vec<Byte
     if let Some(InsertTarget { topic, .. }) = &request.target {
         lookups.extend([key_subject(topic), value_subject(topic)].map(Lookup::LatestSchema));
     }
+    lookups.retain(|lookup| lacks(&Message::new(lookup).json));
     let mut parts = Vec::from_iter(answers(session, lookups));
     // The health of a view must not be older than its spec.
     parts.extend(offsets(session, &readable));
@@ -176,9 +181,10 @@ fn of_table(session: &Session, name: String, has_schemas: bool) -> Vec<Lookup> {
         Lookup::May(Right::Describe, name.clone()),
     ];
     if has_schemas {
-        let spec = session.engine.view_spec(&name).and_then(|spec| spec.view);
-        let ids = spec.into_iter().flat_map(|view| view.schema_ids);
-        lookups.extend(ids.map(|(_, id)| Lookup::SchemaById(id)));
+        let stored = session.engine.materialized.stored(&name);
+        let views = stored.iter().flat_map(|it| &it.spec.view);
+        let ids = views.flat_map(|view| &view.schema_ids);
+        lookups.extend(ids.map(|(_, id)| Lookup::SchemaById(*id)));
         lookups.extend([key_subject(&name), value_subject(&name)].map(Lookup::LatestSchema));
     }
     lookups

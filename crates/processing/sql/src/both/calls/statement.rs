@@ -197,8 +197,10 @@ impl RemoteQuery {
             worker.set_waiter(&self.context.waiter);
             let frontend = request.frontend.as_ref().map(|frontend| frontend.save());
             let now_ms = session.engine.runtime().clock.now().0;
-            let message = Message::new(&(request, goal, frontend, now_ms));
-            let message = message.with(expected_answers(session, request));
+            let version = session.engine.catalog_version.get();
+            let lacks = |lookup: &Bytes| worker.sent_answers().lock().lacks(version, lookup);
+            let message = Message::new(&(request, goal, frontend, now_ms, version));
+            let message = message.with(expected_answers(session, request, lacks));
             let channel = worker.link().open("query", message);
             let answer = channel.next().await;
             match answer {
@@ -376,9 +378,10 @@ pub(crate) async fn serve_query(
         .engine
         .proxy()
         .ok_or_else(|| malformed("a query reached the node"))?;
-    let (mut request, goal, saved, now_ms): (Request, Goal, Option<Value>, i64) = message.head()?;
+    let (mut request, goal, saved, now_ms, version): (Request, Goal, Option<Value>, i64, _) =
+        message.head()?;
     *proxy.query_time_ms.lock() = Some(now_ms);
-    proxy.set_caching(true);
+    proxy.begin_query(version);
     proxy.preload(message.parts);
     request.frontend = saved
         .map(proxy.load_frontend)

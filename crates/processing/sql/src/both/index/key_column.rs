@@ -4,25 +4,26 @@ use super::internal;
 use crate::Error;
 use arrow::array::{ArrayRef, AsArray, StringArray};
 use arrow::compute::{SortOptions, cast};
-use arrow::datatypes::{DataType, Schema};
+use arrow::datatypes::{DataType, Float64Type, Schema};
 use arrow::row::{RowConverter, SortField};
 use datafusion::physical_expr::expressions::{CastExpr, Column};
 use datafusion::physical_expr::{PhysicalExprRef, ScalarFunctionExpr};
 use millstream_schema::Comparison;
 use millstream_schema::layout::{Layout, Part};
 use millstream_sql_dialect::{key_function, uuid_key};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// First byte of each encoded value. It leaves room for a bound above all values.
-pub(crate) const VALUE_TAG: u8 = 0;
-/// Start of an encoded null, which comes last.
-pub(crate) const NULL: [u8; 2] = [VALUE_TAG, u8::MAX];
+const VALUE_TAG: u8 = 0;
 
 #[derive(Debug, Clone)]
 pub(crate) struct KeyColumn {
     /// Position among the columns of the table.
     pub(crate) index: usize,
-    name: String,
+    /// Set if the encoding reverses the order. Nulls then come first, as in PostgreSQL.
+    pub(crate) is_descending: bool,
+    pub(crate) name: String,
     /// Type in the topic's schema. A view can declare a narrower one.
     stored: DataType,
     comparison: Option<Comparison>,
@@ -32,6 +33,7 @@ pub(crate) struct KeyColumn {
 #[derive(PartialEq)]
 enum Family {
     Number,
+    Float,
     Text,
     Timestamp { has_zone: bool },
     Only(DataType),
@@ -39,7 +41,7 @@ enum Family {
 
 impl KeyColumn {
     /// Returns `None` for a type whose order the index cannot keep.
-    pub(crate) fn of(layout: &Layout, index: usize) -> Option<Self> {
+    pub(crate) fn of(layout: &Layout, index: usize, is_descending: bool) -> Option<Self> {
         let declared = layout.schema.fields().get(index)?;
         let stored = match layout.parts[index] {
             Part::Field(at) => layout.values.as_ref()?.fields()[at].arrow(),
@@ -47,10 +49,24 @@ impl KeyColumn {
         };
         (family(declared.data_type())?.0 == family(stored.data_type())?.0).then(|| Self {
             index,
+            is_descending,
             name: declared.name().clone(),
             stored: stored.data_type().clone(),
             comparison: Comparison::of(&stored).filter(|_| *stored.data_type() == DataType::Utf8),
         })
+    }
+
+    pub(crate) fn is_float(&self) -> bool {
+        self.stored.is_floating()
+    }
+
+    /// Returns the range of all encoded values that are not null.
+    pub(crate) fn values(&self) -> Range<Vec<u8>> {
+        if self.is_descending {
+            vec![VALUE_TAG, 1]..vec![VALUE_TAG + 1]
+        } else {
+            vec![VALUE_TAG]..vec![VALUE_TAG, u8::MAX]
+        }
     }
 
     /// Returns whether an expression has the values by which the index sorts this column.
@@ -65,10 +81,10 @@ impl KeyColumn {
     /// Encodes the values of rows.
     pub(crate) fn encode(&self, values: &ArrayRef) -> Result<Vec<Vec<u8>>, Error> {
         let Some((_, key)) = self.comparison.and_then(key_function) else {
-            return sortable(values.clone());
+            return self.sortable(values.clone());
         };
         let keys = values.as_string::<i32>().iter().map(|text| key(text?));
-        sortable(Arc::new(keys.collect::<StringArray>()))
+        self.sortable(Arc::new(keys.collect::<StringArray>()))
     }
 
     /// Encodes a value that a query converts to the type `via` and then compares with the column.
@@ -109,8 +125,26 @@ impl KeyColumn {
         {
             return None;
         }
-        let is_exact = cast(&stored, values.data_type()).is_ok_and(|back| *back == **values);
-        Some((sortable(stored).ok()?, is_exact))
+        let is_exact = !self.is_float()
+            && cast(&stored, values.data_type()).is_ok_and(|back| *back == **values);
+        Some((self.sortable(stored).ok()?, is_exact))
+    }
+
+    /// Uses Arrow's row format, in which no value is the start of another.
+    fn sortable(&self, mut values: ArrayRef) -> Result<Vec<Vec<u8>>, Error> {
+        if self.is_float() {
+            // SQL has one zero and one NaN.
+            let single = |it: f64| if it.is_nan() { f64::NAN } else { it + 0.0 };
+            let floats = cast(&values, &DataType::Float64).map_err(internal)?;
+            let floats = floats.as_primitive::<Float64Type>();
+            values = Arc::new(floats.unary::<_, Float64Type>(single));
+        }
+        let options = SortOptions::new(self.is_descending, self.is_descending);
+        let field = SortField::new_with_options(values.data_type().clone(), options);
+        let rows = RowConverter::new(vec![field]).and_then(|one| one.convert_columns(&[values]));
+        let rows = rows.map_err(internal)?;
+        let tagged = rows.iter().map(|row| [&[VALUE_TAG], row.data()].concat());
+        Ok(tagged.collect())
     }
 }
 
@@ -139,13 +173,14 @@ fn argument_of<'a>(function: &str, expr: &'a PhysicalExprRef) -> Option<&'a Phys
     call.args().first().filter(|_| call.name() == function)
 }
 
-/// Returns the family of a type, and a number that is higher for finer types in it. Floats have
-/// none, because 0 and -0 are equal.
+/// Returns the family of a type, and a number that is higher for finer types in it.
 fn family(data_type: &DataType) -> Option<(Family, i8)> {
     use DataType as T;
     Some(match data_type {
         _ if data_type.is_integer() => (Family::Number, 0),
         _ if data_type.is_string() => (Family::Text, 0),
+        T::Float32 => (Family::Float, 0),
+        T::Float64 => (Family::Float, 1),
         T::Decimal128(_, scale) | T::Decimal256(_, scale) => (Family::Number, *scale),
         T::Timestamp(unit, zone) => (
             Family::Timestamp {
@@ -157,18 +192,4 @@ fn family(data_type: &DataType) -> Option<(Family, i8)> {
         T::Boolean | T::Binary => (Family::Only(data_type.clone()), 0),
         _ => return None,
     })
-}
-
-/// Uses Arrow's row format, in which no value is the start of another.
-fn sortable(values: ArrayRef) -> Result<Vec<Vec<u8>>, Error> {
-    let field = SortField::new_with_options(
-        values.data_type().clone(),
-        SortOptions::default().nulls_last(),
-    );
-    let rows = RowConverter::new(vec![field]).and_then(|one| one.convert_columns(&[values]));
-    let rows = rows.map_err(internal)?;
-    Ok(rows
-        .iter()
-        .map(|row| [&[VALUE_TAG], row.data()].concat())
-        .collect())
 }

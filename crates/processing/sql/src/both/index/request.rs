@@ -7,7 +7,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use millstream_record::Columns;
 use millstream_task::{Bounds, TopicView};
-use millstream_types::Offset;
+use millstream_types::{Offset, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// The rows that a query needs of a table.
@@ -15,12 +15,26 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Request {
     pub(crate) topic: TopicView,
     pub(crate) shape: Shape,
+    /// See [`super::IndexedTable::purpose`].
+    pub(crate) purpose: String,
     /// The option `state_bytes` of a view.
     pub(crate) state_bytes: usize,
     /// The offsets of the statement in each partition.
     pub(crate) bounds: Vec<Bounds>,
     pub(crate) tails: Vec<Tail>,
     pub(crate) selection: Selection,
+}
+
+impl Request {
+    /// Returns the identity of its index in a node.
+    pub(crate) fn index(&self) -> (TopicId, String) {
+        (self.topic.id, self.purpose.clone())
+    }
+
+    /// Returns whether the index has other key columns than its table.
+    pub(crate) fn is_declared(&self) -> bool {
+        self.purpose != super::KEY_PURPOSE
+    }
 }
 
 /// The next records of a read.

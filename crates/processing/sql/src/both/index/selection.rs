@@ -4,7 +4,7 @@
 //! Every row that matches a condition is in one of the condition's regions.
 
 use super::IndexedTable;
-use super::key_column::{NULL, VALUE_TAG, is_column, unwrapped};
+use super::key_column::{is_column, unwrapped};
 use arrow::array::{ArrayRef, AsArray};
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
@@ -14,6 +14,7 @@ use datafusion::physical_expr::PhysicalExprRef;
 use datafusion::physical_expr::expressions::{BinaryExpr, InListExpr, Literal};
 use millstream_local_copy::prefix_end;
 use millstream_schema::layout::KEY;
+use millstream_sql_dialect::slots::formula_result;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -172,14 +173,17 @@ impl IndexedTable {
         if op == Operator::Eq {
             return self.points(&[(at, value)]);
         }
-        let (mut encoded, is_exact) = self.columns.get(at)?.encode_operands(&value)?;
+        let column = self.columns.get(at)?;
+        let (mut encoded, is_exact) = column.encode_operands(&value)?;
         let value = Interval::Point(encoded.pop()?).range();
+        let all = column.values();
+        let op = if column.is_descending { op.swap()? } else { op };
         let mut region = self.whole_region();
         region[at] = Some(Interval::Range(match op {
-            Operator::Lt if is_exact => vec![VALUE_TAG]..value.start,
-            Operator::Gt if is_exact => value.end..NULL.to_vec(),
-            Operator::Lt | Operator::LtEq => vec![VALUE_TAG]..value.end,
-            Operator::Gt | Operator::GtEq => value.start..NULL.to_vec(),
+            Operator::Lt if is_exact => all.start..value.start,
+            Operator::Gt if is_exact => value.end..all.end,
+            Operator::Lt | Operator::LtEq => all.start..value.end,
+            Operator::Gt | Operator::GtEq => value.start..all.end,
             _ => return None,
         }));
         Some(vec![region])
@@ -249,5 +253,6 @@ fn key_range(region: &Region) -> Option<Range<Vec<u8>>> {
 }
 
 fn literal(expr: &PhysicalExprRef) -> Option<ScalarValue> {
-    Some(expr.downcast_ref::<Literal>()?.value().clone())
+    let written = expr.downcast_ref::<Literal>();
+    written.map_or_else(|| formula_result(expr), |it| Some(it.value().clone()))
 }

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A query then waits in its worker. Each new start has later offsets, which an index may never
 /// reach while its table gets many records.
 const RESTARTS_MAX: usize = 4;
@@ -95,11 +95,7 @@ impl Waiter {
 }
 
 fn still_building(request: &Request, percent: i64) -> Error {
-    let kind = if request.shape.is_view {
-        "materialized view"
-    } else {
-        "table"
-    };
+    let kind = request.shape.noun();
     Error::Service {
         kind: ErrorKind::Unavailable,
         message: format!(

@@ -3,6 +3,7 @@
 
 use super::add_columns::AddColumns;
 use super::create_function;
+use super::create_index::{self, CreateIndex};
 use super::lengths::Lengths;
 use super::modify::Modify;
 use super::returning::Returning;
@@ -41,8 +42,11 @@ pub enum Command {
     DropTable(DropTable),
     /// `CREATE SCHEMA`. It has no effect, because a schema is a prefix of names.
     CreateSchema(String),
-    /// `CREATE INDEX` on this table. It has no effect, but tools such as pandas send it.
-    CreateIndex(String),
+    CreateIndex(CreateIndex),
+    DropIndexes {
+        names: Vec<String>,
+        if_exists: bool,
+    },
     /// `CANCEL QUERY id`.
     Cancel(u64),
 }
@@ -167,10 +171,10 @@ impl Command {
             words.skip_over("IF NOT EXISTS");
             let name = words.name()?;
             words.end().map(|()| Self::CreateSchema(name))
-        } else if words.follows("CREATE INDEX") {
-            words.text_until(&["ON"])?;
-            words.require("ON")?;
-            words.table().map(Self::CreateIndex)
+        } else if words.skip_over("CREATE INDEX") {
+            CreateIndex::parse(words).map(Self::CreateIndex)
+        } else if words.skip_over("DROP INDEX") {
+            create_index::drop(words)
         } else if words.skip_over("CREATE TABLE") {
             create_table(words, sql)
         } else if words.skip_over("CREATE VIEW IF NOT EXISTS") {

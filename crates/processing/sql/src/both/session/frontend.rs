@@ -15,6 +15,7 @@ use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::Statement;
 use millstream_sql_dialect::{split_schema, topic_name};
+use millstream_types::DeclaredIndex;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -27,13 +28,16 @@ pub type LoadFrontend = fn(Value) -> serde_json::Result<Arc<dyn Frontend>>;
 #[async_trait]
 pub trait Frontend: Send + Sync + 'static {
     /// Rewrites a statement and adds the tables and functions that it needs. It runs on the threads
-    /// of the query.
+    /// of the query. Returns whether its plan then suits every session with the same
+    /// [`Self::search_path`].
     async fn prepare(
         &self,
         statement: &mut Statement,
         state: &mut SessionState,
         relations: &Relations,
-    ) -> Result<(), DataFusionError>;
+    ) -> Result<bool, DataFusionError>;
+
+    fn search_path(&self) -> Vec<String>;
 
     /// Returns the state from which a worker creates its copy.
     fn save(&self) -> Value;
@@ -64,6 +68,8 @@ pub struct Relation {
     pub definition: Option<String>,
     /// Columns of the primary key, if it has one.
     pub key: Vec<String>,
+    /// Its indexes on columns, by their names within the schema.
+    pub indexes: Vec<DeclaredIndex>,
     pub is_readable: bool,
     pub is_writable: bool,
 }
@@ -110,9 +116,9 @@ impl Relations {
                     .log
                     .topic(&name)
                     .is_some_and(|topic| is_sql_table(&topic));
-            let key = match kind {
-                RelationKind::View => Vec::new(),
-                _ => self.key(&name),
+            let (key, indexes) = match kind {
+                RelationKind::View => Default::default(),
+                _ => (self.key(&name), self.indexes(&name)),
             };
             let parts = split_schema(&name).filter(|_| is_of_sql);
             let (schema, name) = parts.unwrap_or((schema.as_str(), name.as_str()));
@@ -122,6 +128,7 @@ impl Relations {
                 kind,
                 definition,
                 key,
+                indexes,
                 is_readable,
                 is_writable,
             }
@@ -169,6 +176,16 @@ impl Relations {
             return Vec::new();
         }
         key
+    }
+
+    fn indexes(&self, name: &str) -> Vec<DeclaredIndex> {
+        let topic = self.0.context.log.topic(name);
+        let mut all = topic.map_or_else(Vec::new, |it| DeclaredIndex::all(&it.configs));
+        all.retain(|index| !index.columns.is_empty());
+        for index in &mut all {
+            index.name = index.name_in(name).to_owned();
+        }
+        all
     }
 
     async fn prefetch(&self, step: Prefetch) {

@@ -8,6 +8,7 @@ use arrow::datatypes::{DataType, Field, Schema};
 use datafusion::sql::sqlparser::ast::{Array, Expr, Statement, Value};
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::Token;
+use millstream_sql_dialect::slots::slot_source;
 use millstream_sql_dialect::walk::walk_expressions_mut;
 use millstream_sql_dialect::{Postgres, cast};
 use serde_json::Value as Json;
@@ -48,7 +49,7 @@ pub fn parameter_count(sql: &str) -> Result<usize, Error> {
 }
 
 /// Replaces the parameters by their values. With `keeps_untyped`, parameters without a type remain
-/// placeholders.
+/// placeholders. A slot in the place of a parameter gets its cast.
 pub(crate) fn bind(
     statement: &mut Statement,
     parameters: &[Parameter],
@@ -62,6 +63,12 @@ pub(crate) fn bind(
         let Value::Placeholder(name) = &literal.value else {
             return Ok(());
         };
+        if let Some(number) = slot_source(name) {
+            if let Some(sql_type) = parameters.get(number).and_then(|it| it.sql_type.as_ref()) {
+                *expr = typed(expr.clone(), sql_type)?;
+            }
+            return Ok(());
+        }
         let parameter = index(name)
             .and_then(|index| parameters.get(index))
             .ok_or_else(|| Error::Invalid {
@@ -123,6 +130,10 @@ fn expression(parameter: &Parameter) -> Result<Expr, Error> {
     let Some(sql_type) = &parameter.sql_type else {
         return Ok(value);
     };
+    typed(value, sql_type)
+}
+
+fn typed(value: Expr, sql_type: &str) -> Result<Expr, Error> {
     let parsed = Parser::new(&Postgres)
         .try_with_sql(sql_type)
         .and_then(|mut parser| parser.parse_data_type());

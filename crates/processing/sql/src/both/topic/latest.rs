@@ -12,7 +12,7 @@ use super::table::TopicTable;
 use crate::Error;
 use crate::both::index::IndexedTable;
 use crate::both::query::Context;
-use crate::worker::index::exec::IndexScan;
+use crate::worker::index::exec::{Fallback, ScanPlan};
 use crate::worker::topic::latest::bad_rows::{BadRows, REASON_AT};
 use crate::worker::topic::latest::newest::{HASHES, NewestRows};
 use crate::worker::topic::latest::wanted;
@@ -197,8 +197,9 @@ impl TableProvider for LatestTable {
         let Some(table) = self.indexed() else {
             return Ok(Arc::new(scan));
         };
-        let scan = IndexScan::new(table, context.clone(), columns, Some(Arc::new(scan))).await?;
-        scan.plan(state, filters)
+        let plan = ScanPlan::new(table, state, columns, filters)?;
+        plan.start(context.clone(), Fallback::Scan(Arc::new(scan)))
+            .await
     }
 }
 

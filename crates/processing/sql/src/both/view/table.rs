@@ -6,7 +6,7 @@ use crate::both::index::IndexedTable;
 use crate::both::query::Context;
 use crate::both::topic::latest::LatestTable;
 use crate::both::topic::table::TopicTable;
-use crate::worker::index::exec::IndexScan;
+use crate::worker::index::exec::{Fallback, ScanPlan};
 use crate::worker::view::past::PastView;
 use crate::worker::view::substitute::Substitute;
 use crate::{Error, StreamSpec};
@@ -189,13 +189,13 @@ impl TableProvider for ViewTable {
         let Some(table) = self.indexed() else {
             return self.table.scan(state, Some(&projection), &[], limit).await;
         };
-        let mut fallback = None;
+        let mut fallback = Fallback::None;
         if context.log.is_repeatable() {
             let table = TopicTable::clone(&self.table);
             let records = LatestTable { table };
-            fallback = Some(records.scan(state, Some(&projection), &[], None).await?);
+            fallback = Fallback::Scan(records.scan(state, Some(&projection), &[], None).await?);
         }
-        let scan = IndexScan::new(table, context.clone(), projection, fallback).await?;
-        scan.plan(state, filters)
+        let plan = ScanPlan::new(table, state, projection, filters)?;
+        plan.start(context.clone(), fallback).await
     }
 }

@@ -1,25 +1,26 @@
 //! The indexes of a node. They lease their memory, and the least recently used ones are dropped in a
 //! shortage.
 
+use super::declared::IndexProblem;
 use super::entries::Converter;
 use super::progress::Progress;
 use super::reader::{Reader, Visible};
 use super::update::{Index, Update, copy_source};
-use crate::both::index::internal;
 use crate::both::index::request::{Page, Pages, Request};
-use crate::both::index::waiter::Waiter;
+use crate::both::index::waiter::{CHECK_INTERVAL, Waiter};
+use crate::both::index::{KEY_PURPOSE, internal};
 use crate::both::uncommitted::Tail;
 use crate::{EngineConfig, Error, Limits, Uncommitted};
 use futures::{StreamExt, stream};
 use millstream_runtime::{Holder, Lease, MemoryUse, Runtime, Shortage};
 use millstream_schema::SchemaLookup;
-use millstream_task::{Copies, TopicCopy, TopicView, Topics};
+use millstream_task::{Copies, TopicCopy, Topics};
 use millstream_types::{Offset, TopicId};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, Semaphore, oneshot};
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, Semaphore, oneshot};
 
 /// An index that no query has used for this time leaves the memory.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(3600);
@@ -28,10 +29,10 @@ const CLOSED_TIME_MAX: Duration = Duration::from_secs(48 * 3600);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// A query scans a table to which its transaction has written more records.
 const UNCOMMITTED_RECORDS_MAX: usize = 50_000;
-/// An optional read lets an index catch up if it has read this share of the log.
-const OPTIONAL_PERCENT_MIN: i64 = 75;
 
 type Transaction = Option<Arc<dyn Uncommitted>>;
+/// A topic, and the purpose of one of its indexes.
+pub(crate) type IndexId = (TopicId, String);
 
 pub(crate) struct Indexes {
     pub(crate) topics: Arc<dyn Topics>,
@@ -41,8 +42,10 @@ pub(crate) struct Indexes {
     /// Held by the one query that scans a table because a build takes too long.
     pub(crate) scan_turn: Arc<Semaphore>,
     /// Set in a node. Without it all indexes are in memory.
-    copies: OnceLock<Copies>,
-    cached: Mutex<HashMap<TopicId, CachedIndex>>,
+    pub(super) copies: OnceLock<Copies>,
+    cached: Mutex<HashMap<IndexId, CachedIndex>>,
+    /// The declared indexes that this node keeps, each with the problem of its last update.
+    pub(super) kept: Mutex<HashMap<IndexId, Option<IndexProblem>>>,
 }
 
 #[derive(Clone)]
@@ -52,12 +55,12 @@ struct CachedIndex {
     memory: Arc<IndexLease>,
     progress: Arc<Mutex<Progress>>,
     /// A query or a reader of files holds a clone, which keeps the index in the cache.
-    index: Arc<AsyncMutex<Index>>,
+    index: Arc<RwLock<Index>>,
 }
 
 struct IndexLease {
     lease: Lease,
-    id: TopicId,
+    id: IndexId,
     indexes: Weak<Indexes>,
 }
 
@@ -71,6 +74,7 @@ impl Indexes {
             scan_turn: Arc::new(Semaphore::new(1)),
             copies: OnceLock::new(),
             cached: Mutex::default(),
+            kept: Mutex::default(),
         }
     }
 
@@ -93,18 +97,28 @@ impl Indexes {
         if is_truncated || uncommitted > UNCOMMITTED_RECORDS_MAX {
             return Ok(None);
         }
-        if request.selection.is_optional && !self.is_nearly_current(&request) {
+        let lacks_room = matches!(self.kept.lock().get(&request.index()), Some(Some(_)));
+        if lacks_room || (request.selection.is_optional && !self.is_nearly_current(&request)) {
             return Ok(None);
         }
         let request = Arc::new(request);
-        let cached = self.entry(&request.topic);
+        let cached = self.entry(&request.topic.name, request.index());
+        let give_up = async {
+            if !request.is_declared() {
+                return waiter.give_up(self, &cached.progress, &request).await;
+            }
+            while cached.progress.lock().is_worth_a_wait(&request) {
+                self.runtime.clock.sleep(CHECK_INTERVAL).await;
+            }
+            Ok(())
+        };
         let pages = tokio::select! {
             biased;
             pages = self.update_and_read(&cached, &request, transaction) => pages,
-            ended = waiter.give_up(self, &cached.progress, &request) => return ended.map(|()| None),
+            ended = give_up => return ended.map(|()| None),
         };
         match pages {
-            Err(error) if !request.shape.is_view => {
+            Err(error) if !request.shape.is_view || request.is_declared() => {
                 tracing::debug!(%error, "a query scans a table instead of its index");
                 Ok(None)
             }
@@ -118,17 +132,33 @@ impl Indexes {
         request: &Arc<Request>,
         waiter: &Waiter,
     ) -> Result<(), Error> {
-        let cached = self.entry(&request.topic);
+        let cached = self.entry(&request.topic.name, request.index());
         tokio::select! {
             biased;
-            _ = cached.index.lock() => Ok(()),
+            _ = cached.index.read() => Ok(()),
             ended = waiter.give_up(self, &cached.progress, request) => ended,
         }
     }
 
+    /// Brings an index up to date, however long that takes.
+    pub(super) async fn update(self: &Arc<Self>, request: Request) -> Result<(), Error> {
+        let cached = self.entry(&request.topic.name, request.index());
+        self.update_and_read(&cached, &Arc::new(request), None)
+            .await
+            .map(drop)
+    }
+
+    /// Closes an index, once its update and its readers have ended.
+    pub(super) async fn close(&self, id: &IndexId) {
+        let cached = self.cached.lock().remove(id);
+        if let Some(cached) = cached {
+            *cached.index.write().await = Index::default();
+        }
+    }
+
     fn is_nearly_current(&self, request: &Request) -> bool {
-        let cached = self.cached.lock().get(&request.topic.id).cloned();
-        cached.is_some_and(|one| one.progress.lock().percent(request) >= OPTIONAL_PERCENT_MIN)
+        let cached = self.cached.lock().get(&request.index()).cloned();
+        cached.is_some_and(|one| one.progress.lock().is_nearly_current(request))
     }
 
     async fn update_and_read(
@@ -137,28 +167,18 @@ impl Indexes {
         request: &Arc<Request>,
         transaction: Transaction,
     ) -> Result<Option<Pages>, Error> {
-        let mut index = cached.index.clone().lock_owned().await;
+        let mut index = cached.index.clone().read_owned().await;
         if request.selection.is_optional && !index.saves_a_scan(request) {
             return Ok(None);
         }
         // An attempt ends at the first damaged copy, which the next one builds again.
         let mut retries = 0..request.topic.partitions;
+        let mut is_current = index.covers(request, self.runtime.clock.elapsed());
         loop {
             let mut updated = Ok(0);
-            if !index.covers(request, self.runtime.clock.elapsed()) {
-                let mut update = Update {
-                    indexes: self.clone(),
-                    request: request.clone(),
-                    progress: cached.progress.clone(),
-                    bytes_read: 0,
-                };
-                let (sender, receiver) = oneshot::channel();
-                self.spawn("update an index", async move {
-                    let updated = update.run(&mut index).await.map(|()| update.bytes_read);
-                    // The update outlives its query.
-                    let _ = sender.send((index, updated));
-                });
-                (index, updated) = receiver.await.map_err(|_| Error::Stopping)?;
+            if !is_current {
+                drop(index);
+                (index, updated) = self.updated(cached, request, retries.start > 0).await?;
             }
             let read = async {
                 let bytes_read = updated?;
@@ -171,17 +191,44 @@ impl Indexes {
                 Ok(pages)
             };
             match read.await {
-                Err(_) if index.is_damaged() && retries.next().is_some() => index.updated_at = None,
+                Err(_) if index.is_damaged() && retries.next().is_some() => is_current = false,
                 pages => return pages,
             }
         }
     }
 
-    /// Reads the first page under the lock of the index, because an update copies the entries in
-    /// memory while a reader has them. The other pages are read as the query takes them.
+    /// Returns an index after its update, with the bytes that this has read. Unless `is_forced`,
+    /// the update of another query can be enough.
+    async fn updated(
+        self: &Arc<Self>,
+        cached: &CachedIndex,
+        request: &Arc<Request>,
+        is_forced: bool,
+    ) -> Result<(OwnedRwLockReadGuard<Index>, Result<usize, Error>), Error> {
+        let mut index = cached.index.clone().write_owned().await;
+        if !is_forced && index.covers(request, self.runtime.clock.elapsed()) {
+            return Ok((index.downgrade(), Ok(0)));
+        }
+        let mut update = Update {
+            indexes: self.clone(),
+            request: request.clone(),
+            progress: cached.progress.clone(),
+            bytes_read: 0,
+        };
+        let (sender, receiver) = oneshot::channel();
+        self.spawn("update an index", async move {
+            let updated = update.run(&mut index).await.map(|()| update.bytes_read);
+            // The update outlives its query.
+            let _ = sender.send((index.downgrade(), updated));
+        });
+        receiver.await.map_err(|_| Error::Stopping)
+    }
+
+    /// Reads the first page under the shared lock of the index, because an update copies the entries
+    /// in memory while a reader has them. The other pages are read as the query takes them.
     async fn pages(
         &self,
-        index: &OwnedMutexGuard<Index>,
+        index: &OwnedRwLockReadGuard<Index>,
         request: Arc<Request>,
         transaction: Transaction,
     ) -> Result<Option<Pages>, Error> {
@@ -212,7 +259,7 @@ impl Indexes {
         // A reader locks the files, so the cache must not close and open them.
         let held = index
             .is_on_disk()
-            .then(|| OwnedMutexGuard::mutex(index).clone());
+            .then(|| OwnedRwLockReadGuard::rwlock(index).clone());
         let rest = stream::try_unfold(
             (reader, compute, held),
             |(reader, compute, held)| async move {
@@ -236,8 +283,12 @@ impl Indexes {
     }
 
     /// Sets the memory of an index. Returns whether it fits without a wait.
-    pub(crate) fn reserve(&self, id: TopicId, bytes: usize) -> bool {
-        let memory = self.cached.lock().get(&id).map(|one| one.memory.clone());
+    pub(crate) fn reserve(&self, request: &Request, bytes: usize) -> bool {
+        let memory = self
+            .cached
+            .lock()
+            .get(&request.index())
+            .map(|one| one.memory.clone());
         let Some(IndexLease { lease, .. }) = memory.as_deref() else {
             return true;
         };
@@ -248,13 +299,13 @@ impl Indexes {
         true
     }
 
-    fn entry(self: &Arc<Self>, topic: &TopicView) -> CachedIndex {
+    fn entry(self: &Arc<Self>, topic: &str, id: IndexId) -> CachedIndex {
         let used_at = self.runtime.clock.elapsed();
         let mut indexes = self.cached.lock();
-        let cached = indexes.entry(topic.id).or_insert_with(|| CachedIndex {
-            topic: topic.name.clone(),
+        let cached = indexes.entry(id).or_insert_with_key(|id| CachedIndex {
+            topic: topic.to_owned(),
             used_at,
-            memory: self.new_lease(topic),
+            memory: self.new_lease(topic, id.clone()),
             progress: Arc::default(),
             index: Arc::default(),
         });
@@ -267,11 +318,11 @@ impl Indexes {
         cached
     }
 
-    fn new_lease(self: &Arc<Self>, topic: &TopicView) -> Arc<IndexLease> {
-        let name = format!("the index of {}", topic.name);
+    fn new_lease(self: &Arc<Self>, topic: &str, id: IndexId) -> Arc<IndexLease> {
+        let name = format!("the index of {topic}");
         let memory = Arc::new(IndexLease {
             lease: self.runtime.memory.lease(MemoryUse::Cache, &name),
-            id: topic.id,
+            id,
             indexes: Arc::downgrade(self),
         });
         let holder = Arc::<IndexLease>::downgrade(&memory);
@@ -280,7 +331,11 @@ impl Indexes {
     }
 
     /// Runs a task on the shared compute threads, because those of a query end with it.
-    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
         let handle = self.runtime.compute.handle();
         let _entered = handle.enter();
         self.runtime.tasks.spawn_until_stopped(name, task);
@@ -295,7 +350,7 @@ impl Indexes {
             let is_empty = self.cached.lock().is_empty();
             let has_room = is_empty || copies.has_room().await;
             for cached in self.take_unused(has_room) {
-                cached.index.lock().await.close().await;
+                cached.index.write().await.close().await;
             }
             if clock.elapsed() >= listed_at + IDLE_TIME_MAX {
                 listed_at = clock.elapsed();
@@ -308,8 +363,8 @@ impl Indexes {
     /// for. The host deletes the files in the last two cases.
     fn take_unused(&self, has_room: bool) -> Vec<CachedIndex> {
         let now = self.runtime.clock.elapsed();
-        let is_unused = |id: &TopicId, cached: &mut CachedIndex| {
-            let is_on_disk = || cached.index.try_lock().is_ok_and(|one| one.is_on_disk());
+        let is_unused = |(id, _): &IndexId, cached: &mut CachedIndex| {
+            let is_on_disk = || cached.index.try_read().is_ok_and(|one| one.is_on_disk());
             !cached.is_in_use()
                 && (now >= cached.used_at + IDLE_TIME_MAX
                     || self.topics.topic(&cached.topic).map(|topic| topic.id) != Some(*id)
@@ -331,13 +386,18 @@ impl Indexes {
         let mut closed = HashMap::new();
         for topic in self.topics.topics() {
             let id = topic.id;
-            let source = copy_source(topic, 0);
-            if self.cached.lock().contains_key(&id) || !source.has_copy(copies) {
+            let key = (id, KEY_PURPOSE.to_owned());
+            let source = copy_source(topic, KEY_PURPOSE, 0);
+            if self.cached.lock().contains_key(&key) || !source.has_copy(copies) {
                 continue;
             }
             let since = closed_since.get(&id).copied().unwrap_or(now);
             closed.insert(id, since);
-            let index = self.entry(&source.topic).index.lock_owned().await;
+            let index = self
+                .entry(&source.topic.name, key.clone())
+                .index
+                .write_owned()
+                .await;
             // After an error the next sweep tries again.
             match TopicCopy::open(copies, &source).await {
                 Ok(copy) if now >= since + CLOSED_TIME_MAX => copy.remove().await,
@@ -351,8 +411,8 @@ impl Indexes {
             }
             // Only this and the cache have the entry, unless a query waits for it.
             let mut cached = self.cached.lock();
-            if Arc::strong_count(OwnedMutexGuard::mutex(&index)) == 2 {
-                cached.remove(&id);
+            if Arc::strong_count(OwnedRwLockWriteGuard::rwlock(&index)) == 2 {
+                cached.remove(&key);
             }
         }
         closed

@@ -38,8 +38,8 @@ pub(crate) struct Shape {
     pub(crate) key_schema: Option<i32>,
     /// See [`Layout::with_present_columns`].
     pub(crate) has_present_columns: bool,
-    /// Positions of the key columns.
-    pub(crate) columns: Vec<usize>,
+    /// Positions of the key columns, each with a flag that is set for a descending one.
+    pub(crate) columns: Vec<(usize, bool)>,
     pub(crate) partitions: i32,
     /// The keys of a view are equal by their bytes, and each has one partition.
     pub(crate) is_view: bool,
@@ -245,7 +245,8 @@ impl Converter {
 
     /// Returns [`Change::prefix`] for each record.
     fn prefixes(&self, records: &Columns) -> Result<Vec<Option<Vec<u8>>>, Error> {
-        let builder = RowBuilder::new(&self.layout, &self.shape.columns, self.schemas.clone());
+        let columns = Vec::from_iter(self.shape.columns.iter().map(|(index, _)| *index));
+        let builder = RowBuilder::new(&self.layout, &columns, self.schemas.clone());
         // A row with a misfit in a key column has no place, where a lookup would find it.
         let mut builder = if self.layout.meaning < millstream_upgrade::Meaning::WHOLE_VALUES {
             builder.with_null_misfits(&[])
@@ -257,8 +258,9 @@ impl Converter {
         for bad in &rows.bad {
             prefixes[bad.index as usize] = None;
         }
-        for (index, values) in self.shape.columns.iter().zip(rows.batch.columns()) {
-            let column = KeyColumn::of(&self.layout, *index)
+        for (&(index, is_descending), values) in self.shape.columns.iter().zip(rows.batch.columns())
+        {
+            let column = KeyColumn::of(&self.layout, index, is_descending)
                 .ok_or_else(|| internal("a key column has no order"))?;
             for (prefix, value) in prefixes.iter_mut().flatten().zip(column.encode(values)?) {
                 prefix.extend_from_slice(&value);
@@ -269,6 +271,14 @@ impl Converter {
 }
 
 impl Shape {
+    pub(crate) const fn noun(&self) -> &'static str {
+        if self.is_view {
+            "materialized view"
+        } else {
+            "table"
+        }
+    }
+
     /// Returns whether a key can have records in several partitions.
     pub(crate) const fn spreads_keys(&self) -> bool {
         !self.is_view && self.partitions > 1

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 /// An index that lacks more offsets than this keeps a query waiting for long.
 const LAG_OFFSETS_MAX: i64 = 10_000;
+/// An optional read lets an index catch up if it has read this share of the log.
+const CURRENT_PERCENT_MIN: i64 = 75;
 
 /// All offsets are sums over the partitions.
 #[derive(Clone, Copy, Default)]
@@ -35,6 +37,15 @@ impl Progress {
 
     pub(crate) fn is_far_behind(&self, request: &Request) -> bool {
         self.lacking(request) > LAG_OFFSETS_MAX
+    }
+
+    /// Returns whether a query should rather wait for a declared index than read all rows.
+    pub(crate) fn is_worth_a_wait(&self, request: &Request) -> bool {
+        !self.has_failed && (!self.is_far_behind(request) || self.is_nearly_current(request))
+    }
+
+    pub(crate) fn is_nearly_current(&self, request: &Request) -> bool {
+        self.percent(request) >= CURRENT_PERCENT_MIN
     }
 
     pub(crate) fn percent(&self, request: &Request) -> i64 {

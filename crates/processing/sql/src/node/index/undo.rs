@@ -26,6 +26,8 @@ pub(crate) struct UndoLog {
     edits: VecDeque<(i64, Bytes, Option<Bytes>)>,
     bytes: usize,
     bytes_max: usize,
+    /// The records before this offset are loaded with this much memory, and are not logged.
+    pub(crate) load: Option<(Offset, usize)>,
 }
 
 /// A copy whose edits are logged.
@@ -44,6 +46,7 @@ impl UndoLog {
             edits: VecDeque::new(),
             bytes: 0,
             bytes_max,
+            load: None,
         }
     }
 
@@ -55,6 +58,9 @@ impl UndoLog {
         offsets: Range<Offset>,
     ) -> Result<isize, Error> {
         let converter = self.converter.clone();
+        let load = self.load.filter(|(end, _)| offsets.end <= *end);
+        copy.set_load(load.map(|(_, bytes)| bytes))
+            .map_err(TaskError::from)?;
         let is_new = copy.get(VERSION).map_err(TaskError::from)?.is_none();
         if is_new {
             copy.put(VERSION, Some(converter.version().as_bytes()));
@@ -65,6 +71,12 @@ impl UndoLog {
             self.offsets = offsets.start..offsets.start;
         }
         let partition = self.partition;
+        if load.is_some() {
+            // The next logged records find the gap, and empty the log.
+            return converter
+                .apply(copy, partition, records, offsets.end.0)
+                .map(|()| 0);
+        }
         let mut logged = Logged {
             copy,
             log: self,
@@ -101,9 +113,19 @@ impl UndoLog {
     }
 }
 
+impl Entries for LocalCopy {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, TaskError> {
+        Ok(Self::get(self, key)?)
+    }
+
+    fn edit(&mut self, _offset: i64, edit: Edit) {
+        self.put(&edit.key, edit.new.as_deref());
+    }
+}
+
 impl Entries for Logged<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, TaskError> {
-        Ok(self.copy.get(key)?)
+        Entries::get(self.copy, key)
     }
 
     fn edit(&mut self, offset: i64, Edit { key, old, new }: Edit) {

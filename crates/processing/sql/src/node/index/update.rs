@@ -27,6 +27,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const TOO_LARGE_PAUSE: Duration = Duration::from_secs(60);
 /// With this many offsets for each row, reading a whole index is clearly faster than a scan.
 const OFFSETS_PER_ROW_MIN: i64 = 4;
+/// An update of a copy on disk loads all but this many of its records, for which readers can need the
+/// undo log.
+const LOGGED_OFFSETS: i64 = 10_000;
+/// It loads nothing unless it has at least this many.
+const LOADED_OFFSETS_MIN: i64 = 50_000;
+/// A first build in memory predicts its size once it has this share of its limit.
+const SAMPLE_SHARE: usize = 8;
 
 #[derive(Default)]
 pub(crate) struct Index {
@@ -259,7 +266,7 @@ impl Update {
                 .exceeded
                 .is_none_or(|(limit, until)| limit != bytes_max || started >= until)
             {
-                if self.apply_in_memory(index, bytes_max).await? {
+                if self.apply_in_memory(index, bytes_max, false).await? {
                     return Ok(());
                 }
                 let now = indexes.runtime.clock.elapsed();
@@ -269,17 +276,27 @@ impl Update {
         };
         let small_bytes = (bytes_max / 16).min(SMALL_BYTES_MAX);
         if let Rows::Memory(memory) = &index.rows {
-            let source = copy_source(self.request.topic.clone(), small_bytes);
+            let source = copy_source(
+                self.request.topic.clone(),
+                &self.request.purpose,
+                small_bytes,
+            );
             let has_copy = memory.next.is_empty() && source.has_copy(copies);
-            if !has_copy && self.apply_in_memory(index, small_bytes).await? {
+            if !has_copy && self.apply_in_memory(index, small_bytes, true).await? {
                 return Ok(());
             }
-            indexes.reserve(source.topic.id, small_bytes);
+            indexes.reserve(&self.request, small_bytes);
             self.reset_progress();
             index.rows = Rows::Disk(open_copy(index, copies, &source).await?);
         }
         if let Rows::Disk(copy) = &mut index.rows {
             let ends = Vec::from_iter(index.bounds.iter().map(|one| one.high_watermark));
+            for ((partition, log), end) in copy.partitions.iter().zip(&index.undo_logs).zip(&ends) {
+                // One partition is loaded at a time, and the caches of the others are cold.
+                let is_far = end.0 - partition.next_offset().0 >= LOADED_OFFSETS_MIN;
+                let mut log = log.lock();
+                log.load = is_far.then_some((*end + -LOGGED_OFFSETS, small_bytes / 4 * 3));
+            }
             let report = |done: i64| {
                 let mut progress = self.progress.lock();
                 progress.reached = progress.reached.max(done);
@@ -290,11 +307,12 @@ impl Update {
     }
 
     /// Returns false if the rows need more than `bytes_max` or than the node has free. That,
-    /// or an error, leaves no rows.
+    /// or an error, leaves no rows. With `predicts`, a first build gives up as soon as that is likely.
     async fn apply_in_memory(
         &mut self,
         index: &mut Index,
         bytes_max: usize,
+        predicts: bool,
     ) -> Result<bool, Error> {
         let topic = &self.request.topic;
         let mut memory = match std::mem::take(&mut index.rows) {
@@ -318,7 +336,7 @@ impl Update {
                 // Compaction can have removed the tombstone of a row that the index has.
                 if !is_new && fetched.gaps_end(from).is_some() {
                     drop(memory);
-                    return Box::pin(self.apply_in_memory(index, bytes_max)).await;
+                    return Box::pin(self.apply_in_memory(index, bytes_max, predicts)).await;
                 }
                 self.bytes_read += fetched.batches.iter().map(bytes::Bytes::len).sum::<usize>();
                 let (records, next) = decode(fetched, from)?;
@@ -329,12 +347,20 @@ impl Update {
                         .lock()
                         .apply(copy, &records, from..next.min(end))?;
                 memory.bytes = memory.bytes.saturating_add_signed(growth);
-                if memory.bytes > bytes_max || !self.indexes.reserve(topic.id, memory.bytes) {
-                    self.indexes.reserve(topic.id, 0);
-                    return Ok(false);
-                }
                 let done = memory.next.iter().map(|next| next.0).sum();
                 self.progress.lock().reached = done;
+                let percent = self.progress.lock().percent(&self.request).max(1) as usize;
+                let will_exceed = predicts
+                    && is_new
+                    && memory.bytes > bytes_max / SAMPLE_SHARE
+                    && memory.bytes / percent * 100 > 2 * bytes_max;
+                if memory.bytes > bytes_max
+                    || will_exceed
+                    || !self.indexes.reserve(&self.request, memory.bytes)
+                {
+                    self.indexes.reserve(&self.request, 0);
+                    return Ok(false);
+                }
                 tokio::task::yield_now().await;
             }
         }
@@ -348,9 +374,15 @@ impl Update {
     }
 
     fn too_large(&self, bytes_max: usize) -> Error {
+        let option = if self.request.shape.is_view {
+            "its option state_bytes"
+        } else {
+            "sql.memory.bytes"
+        };
         let message = format!(
-            "the index of the materialized view {:?} fits neither on the disk, whose free space the log needs, nor in memory, where it can have {bytes_max} bytes if the node has that much free; \
-             free disk space, or raise its option state_bytes and node.memory.bytes",
+            "the index of the {} {:?} fits neither on the disk, whose free space the log needs, nor in memory, where it can have {bytes_max} bytes if the node has that much free; \
+             free disk space, or raise {option} and node.memory.bytes",
+            self.request.shape.noun(),
             self.request.topic.name
         );
         let kind = ErrorKind::Exhausted;
@@ -390,11 +422,11 @@ async fn open_copy(
     Ok(copy)
 }
 
-pub(crate) const fn copy_source(topic: TopicView, memory_bytes: usize) -> TopicSource {
+pub(crate) fn copy_source(topic: TopicView, purpose: &str, memory_bytes: usize) -> TopicSource {
     TopicSource {
         topic,
         prefix: &[],
-        purpose: "index",
+        purpose: purpose.to_owned(),
         memory_bytes,
     }
 }

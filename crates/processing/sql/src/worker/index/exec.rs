@@ -32,30 +32,62 @@ pub(crate) type Plan = Arc<dyn ExecutionPlan>;
 #[derive(Debug)]
 pub(crate) struct IndexExec(pub(crate) Arc<IndexScan>);
 
-/// One table in a plan.
+/// The part of a scan that all runs of its plan share.
+#[derive(Debug)]
+pub(crate) struct ScanPlan {
+    /// The index on the table's key, and then the declared ones.
+    pub(crate) indexes: Vec<Arc<IndexedTable>>,
+    projection: Vec<usize>,
+    filters: Vec<PhysicalExprRef>,
+    pub(crate) properties: Arc<PlanProperties>,
+}
+
+/// The way to read a table whose index has no answer.
+#[derive(Debug)]
+pub(crate) enum Fallback {
+    /// Reads the topic. A view has such a plan only for a repeatable read.
+    Scan(Plan),
+    /// The index on the key of a view always answers.
+    None,
+    /// The run of a kept plan fails, and the statement is planned again.
+    FreshPlan,
+}
+
+/// One table in one run of a plan. Its methods name an index by its position in the plan.
 #[derive(Debug)]
 pub(crate) struct IndexScan {
-    pub(crate) table: IndexedTable,
+    pub(crate) plan: Arc<ScanPlan>,
     context: Arc<Context>,
-    projection: Vec<usize>,
-    properties: Arc<PlanProperties>,
-    /// Reads the topic instead. A view has such a plan only for a repeatable read.
-    fallback: Option<Plan>,
+    fallback: Fallback,
     /// Number of offsets in the topic.
     pub(crate) offsets: i64,
-    pub(crate) regions: Vec<Region>,
+    /// The regions of the filters in each index.
+    pub(crate) regions: Vec<Vec<Region>>,
     pub(crate) first_rows: OnceLock<FirstRows>,
-    pub(crate) is_joined: AtomicBool,
-    /// Keys of the other side of the join, if they have turned out to be few.
-    pub(crate) joined_keys: OnceLock<Vec<Region>>,
+    /// The index in which a join looks up its keys.
+    pub(crate) joined: OnceLock<usize>,
+    /// Keys of the other side of the join in an index, if they have turned out to be few.
+    pub(crate) joined_keys: OnceLock<(usize, Vec<Region>)>,
+    /// Set once a declared index has had no answer, for example during its build.
+    has_missed: AtomicBool,
     has_scanned: AtomicBool,
     /// Set once the index has saved a table the scan of its history.
     has_skipped_history: AtomicBool,
 }
 
+/// The worth of an index for a query. A higher one probably reads fewer rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    /// Set if the query lists whole keys.
+    is_unique: bool,
+    /// Number of leading columns whose values it lists.
+    points: usize,
+}
+
 /// The plan needs only the first rows in the order of the index that pass its filters.
 #[derive(Debug, Clone)]
 pub(crate) struct FirstRows {
+    pub(crate) index: usize,
     pub(crate) count: usize,
     pub(crate) is_descending: bool,
     pub(crate) filters: Vec<PhysicalExprRef>,
@@ -77,65 +109,128 @@ impl Context {
     }
 }
 
-impl IndexScan {
-    pub(crate) async fn new(
+impl ScanPlan {
+    /// Plans the read of at least the rows that match the filters.
+    pub(crate) fn new(
         table: IndexedTable,
-        context: Arc<Context>,
+        state: &dyn Session,
         projection: Vec<usize>,
-        fallback: Option<Plan>,
-    ) -> Result<Self> {
-        let mut offsets = 0;
-        for partition in table.topic.topic_partitions() {
-            let bounds = context.log.bounds(partition).await?;
-            offsets += bounds.high_watermark.0 - bounds.log_start.0;
-        }
+        filters: &[Expr],
+    ) -> Result<Arc<Self>> {
+        let schema = DFSchema::try_from(table.layout.schema.clone())?;
+        let physical = |filter: &Expr| state.create_physical_expr(filter.clone(), &schema).ok();
         let properties = Arc::new(PlanProperties::new(
             EquivalenceProperties::new(Arc::new(table.layout.schema.project(&projection)?)),
             Partitioning::UnknownPartitioning(1),
             EmissionType::Incremental,
             Boundedness::Bounded,
         ));
-        Ok(Self {
-            table,
-            context,
+        Ok(Arc::new(Self {
+            indexes: table.with_declared(),
             projection,
+            filters: filters.iter().filter_map(physical).collect(),
             properties,
+        }))
+    }
+
+    /// Returns the operator for one run.
+    pub(crate) async fn start(
+        self: Arc<Self>,
+        context: Arc<Context>,
+        fallback: Fallback,
+    ) -> Result<Plan> {
+        let mut offsets = 0;
+        for partition in self.table().topic.topic_partitions() {
+            let bounds = context.log.bounds(partition).await?;
+            offsets += bounds.high_watermark.0 - bounds.log_start.0;
+        }
+        Ok(Arc::new(IndexExec(Arc::new(IndexScan {
+            regions: (self.indexes.iter().map(|it| it.regions(&self.filters))).collect(),
+            plan: self,
+            context,
             fallback,
             offsets,
-            regions: Vec::new(),
             first_rows: OnceLock::new(),
-            is_joined: AtomicBool::new(false),
+            joined: OnceLock::new(),
             joined_keys: OnceLock::new(),
+            has_missed: AtomicBool::new(false),
             has_scanned: AtomicBool::new(false),
             has_skipped_history: AtomicBool::new(false),
-        })
+        }))))
     }
 
-    /// Returns the operator for at least the rows that match the filters.
-    pub(crate) fn plan(mut self, state: &dyn Session, filters: &[Expr]) -> Result<Plan> {
-        let schema = DFSchema::try_from(self.table.layout.schema.clone())?;
-        let physical = |filter: &Expr| state.create_physical_expr(filter.clone(), &schema).ok();
-        self.regions = self
-            .table
-            .regions(&Vec::from_iter(filters.iter().filter_map(physical)));
-        Ok(Arc::new(IndexExec(Arc::new(self))))
+    pub(crate) fn table(&self) -> &IndexedTable {
+        &self.indexes[0]
     }
+}
 
+impl IndexScan {
     /// Returns the number of leading key columns for which the filters allow only one value.
-    pub(crate) fn fixed_columns(&self) -> usize {
+    pub(crate) fn fixed_columns(&self, index: usize) -> usize {
+        let regions = &self.regions[index];
         let is_fixed = |at: &usize| {
-            self.regions.iter().all(|region| {
-                matches!(region[*at], Some(Interval::Point(_)))
-                    && region[*at] == self.regions[0][*at]
+            regions.iter().all(|region| {
+                matches!(region[*at], Some(Interval::Point(_))) && region[*at] == regions[0][*at]
             })
         };
-        (0..self.table.columns.len()).take_while(is_fixed).count()
+        let columns = self.plan.indexes[index].columns.len();
+        (0..columns).take_while(is_fixed).count()
     }
 
-    fn selection(&self) -> Selection {
-        match self.joined_keys.get() {
-            Some(keys) => Selection::of(&intersect(keys.clone(), self.regions.clone())),
-            None => Selection::of(&self.regions),
+    /// Ranks an index by the filters, and by the positions for which a join has values.
+    pub(crate) fn rank(&self, index: usize, joined: &[usize]) -> Rank {
+        let is_point = |at: &usize| {
+            let mut intervals = self.regions[index].iter().map(|region| &region[*at]);
+            joined.contains(at) || intervals.all(|it| matches!(it, Some(Interval::Point(_))))
+        };
+        let columns = self.plan.indexes[index].columns.len();
+        let points = (0..columns).take_while(is_point).count();
+        // A unique key gains nothing from further columns.
+        let is_unique = is_point(&columns) || (columns > 0 && points == columns);
+        let points = if is_unique { 0 } else { points };
+        Rank { is_unique, points }
+    }
+
+    /// Returns the first of the indexes that suit the filters best.
+    pub(crate) fn best_index(&self) -> usize {
+        let worth = |index: &usize| {
+            let rank = self.rank(*index, &[]);
+            let has_range = self.regions[*index]
+                .iter()
+                .all(|it| it[rank.points].is_some());
+            (rank, has_range && !rank.is_unique)
+        };
+        (0..self.regions.len()).rev().max_by_key(worth).unwrap_or(0)
+    }
+
+    fn chosen_index(&self) -> usize {
+        let ordered = self.first_rows.get().map(|first| first.index);
+        let joined = || self.joined_keys.get().map(|(index, _)| *index);
+        if self.has_missed.load(Ordering::Relaxed) {
+            return 0;
+        }
+        ordered.or_else(joined).unwrap_or_else(|| self.best_index())
+    }
+
+    fn first_rows_in(&self, index: usize) -> Option<&FirstRows> {
+        self.first_rows.get().filter(|first| first.index == index)
+    }
+
+    pub(crate) fn selection(&self, index: usize) -> Selection {
+        let regions = &self.regions[index];
+        match self.joined_keys.get().filter(|(of, _)| *of == index) {
+            Some((_, keys)) => Selection::of(&intersect(keys.clone(), regions.clone())),
+            None => Selection::of(regions),
+        }
+    }
+
+    async fn read_index(&self, index: usize) -> Result<Option<Batches>> {
+        let selection = self.selection(index);
+        match (self.first_rows_in(index), &self.fallback) {
+            (Some(first), _) => self.read_first(selection, first).await,
+            (None, Fallback::Scan(_)) if selection.is_all() => self.read_all().await,
+            (None, Fallback::FreshPlan) if selection.is_all() => Ok(None),
+            (None, _) => self.read(index, selection).await,
         }
     }
 
@@ -143,22 +238,22 @@ impl IndexScan {
         self: Arc<Self>,
         task: Arc<TaskContext>,
     ) -> Result<BoxStream<'static, Result<RecordBatch>>> {
-        let first_rows = self.first_rows.get().cloned();
-        let selection = self.selection();
-        let rows = match &first_rows {
-            Some(first) => self.read_first(selection, first).await?,
-            None if selection.is_all() && self.fallback.is_some() => self.read_all().await?,
-            None => self.read(selection).await?,
-        };
+        let mut index = self.chosen_index();
+        let mut rows = self.read_index(index).await?;
+        if rows.is_none() && index > 0 {
+            self.has_missed.store(true, Ordering::Relaxed);
+            index = 0;
+            rows = self.read_index(index).await?;
+        }
         let Some(rows) = rows else {
             self.has_scanned.store(true, Ordering::Relaxed);
-            let scan = self
-                .fallback
-                .as_ref()
-                .ok_or_else(|| internal("a view has no rows"))?;
+            let Fallback::Scan(scan) = &self.fallback else {
+                return Err(internal("it has no rows, and the plan has no scan").into());
+            };
             return Ok(scan.execute(0, task)?.boxed());
         };
-        let memory = MemoryConsumer::new(format!("reading {}", self.table.topic.name))
+        let first_rows = self.first_rows_in(index).cloned();
+        let memory = MemoryConsumer::new(format!("reading {}", self.plan.table().topic.name))
             .register(task.memory_pool());
         let rows = stream::try_unfold(
             (rows, first_rows, memory),
@@ -181,14 +276,14 @@ impl IndexScan {
 
     /// Builds no index: that would save most tables little, and cost memory or disk space.
     async fn read_all(&self) -> Result<Option<Batches>> {
-        if self.table.shape.is_view || self.offsets < LONG_LOG_OFFSETS {
+        if self.plan.table().shape.is_view || self.offsets < LONG_LOG_OFFSETS {
             return Ok(None);
         }
         let selection = Selection {
             is_optional: true,
             ..Selection::default()
         };
-        let rows = self.read(selection).await?;
+        let rows = self.read(0, selection).await?;
         self.has_skipped_history
             .store(rows.is_some(), Ordering::Relaxed);
         Ok(rows)
@@ -207,10 +302,10 @@ impl IndexScan {
             ..selection.clone()
         };
         if first.filters.is_empty() {
-            return self.read(limited).await;
+            return self.read(first.index, limited).await;
         }
         if first.count <= BATCH_ROWS_MAX {
-            let Some(rows) = self.read(limited).await? else {
+            let Some(rows) = self.read(first.index, limited).await? else {
                 return Ok(None);
             };
             let batches: Vec<_> = rows.take(2).try_collect().await?;
@@ -220,14 +315,12 @@ impl IndexScan {
                 return Ok(Some(stream::iter(batches).map(Ok).boxed()));
             }
         }
-        self.read(selection).await
+        self.read(first.index, selection).await
     }
 
-    async fn read(&self, selection: Selection) -> Result<Option<Batches>> {
-        Ok(self
-            .table
-            .rows(&self.context, selection, &self.projection)
-            .await?)
+    async fn read(&self, index: usize, selection: Selection) -> Result<Option<Batches>> {
+        let rows = self.plan.indexes[index].rows(&self.context, selection, &self.plan.projection);
+        Ok(rows.await?)
     }
 }
 
@@ -245,23 +338,29 @@ impl DisplayAs for IndexExec {
     fn fmt_as(&self, _kind: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scan = &self.0;
         let mut uses = Vec::new();
-        match scan.selection().keys {
+        let joined = scan.joined.get().copied();
+        let has_missed = scan.has_missed.load(Ordering::Relaxed);
+        let index = joined
+            .filter(|_| !has_missed)
+            .unwrap_or_else(|| scan.chosen_index());
+        let table = &scan.plan.indexes[index];
+        uses.extend(table.name.iter().map(|name| format!("index={name}")));
+        match scan.selection(index).keys {
             Keys::All => {}
             Keys::Ranges(ranges) => uses.push(format!("key_ranges={}", ranges.len())),
             Keys::Identities(keys) => uses.push(format!("keys={}", keys.len())),
         }
         uses.extend(
-            scan.first_rows
-                .get()
+            scan.first_rows_in(index)
                 .map(|first| format!("limit={}", first.count)),
         );
         if scan.has_skipped_history.load(Ordering::Relaxed) {
             uses.push("all rows".to_owned());
         }
-        if scan.is_joined.load(Ordering::Relaxed) {
+        if joined == Some(index) {
             uses.push("keys of the join if they are few".to_owned());
         }
-        let name = &scan.table.topic.name;
+        let name = &table.topic.name;
         if uses.is_empty() || scan.has_scanned.load(Ordering::Relaxed) {
             write!(f, "FullScan: {name}")
         } else {
@@ -276,7 +375,7 @@ impl ExecutionPlan for IndexExec {
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {
-        &self.0.properties
+        &self.0.plan.properties
     }
 
     fn children(&self) -> Vec<&Plan> {

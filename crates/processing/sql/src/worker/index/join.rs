@@ -6,7 +6,7 @@
 
 use super::exec::{IndexScan, Plan};
 use super::rules::Chain;
-use crate::both::index::selection::{Region, Selection};
+use crate::both::index::selection::Region;
 use crate::both::limits::BATCH_ROWS_MAX;
 use crate::both::query::batch_bytes;
 use crate::worker::files::exec::FileExec;
@@ -27,7 +27,6 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use parking_lot::Mutex;
 use std::fmt;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 /// Limits on the rows whose keys are looked up.
@@ -49,6 +48,8 @@ pub(crate) struct IndexJoinExec {
 #[derive(Debug, Clone)]
 struct Lookup {
     scan: Arc<IndexScan>,
+    /// Position among the indexes of the scan.
+    index: usize,
     /// The input of the join that has the keys.
     outer: usize,
     /// Positions of key columns, each with its value in the rows of that input.
@@ -71,9 +72,10 @@ impl IndexJoinExec {
         let lookups = [RIGHT, LEFT]
             .into_iter()
             .filter_map(|outer| Lookup::of(join, outer));
-        let lookup = lookups
-            .max_by_key(|one| (Selection::of(&one.scan.regions).is_all(), one.scan.offsets))?;
-        lookup.scan.is_joined.store(true, Ordering::Relaxed);
+        let lookup = lookups.max_by_key(|Lookup { scan, .. }| {
+            (scan.selection(scan.best_index()).is_all(), scan.offsets)
+        })?;
+        lookup.scan.joined.get_or_init(|| lookup.index);
         Some(Self {
             join: node.clone(),
             lookup,
@@ -101,16 +103,29 @@ impl Lookup {
             LEFT => (Chain::of(&join.right, right)?, left),
             _ => (Chain::of(&join.left, left)?, right),
         };
-        let scan = chain.scan;
-        let keys = chain.positions.into_iter().zip(values);
-        let keys = Vec::from_iter(
-            keys.filter_map(|(at, value)| Some((at?, value)))
-                .filter(|(_, value)| !is_volatile(value)),
-        );
-        let useful = [scan.fixed_columns(), scan.table.columns.len()];
-        keys.iter()
-            .any(|(at, _)| useful.contains(at))
-            .then_some(Self { scan, outer, keys })
+        let scan = &chain.scan;
+        let of_filters = scan.rank(scan.best_index(), &[]);
+        let ranked = |index: usize| {
+            let keys = chain.positions(index).zip(values.iter().cloned());
+            let keys = keys.filter_map(|(at, value)| Some((at?, value)));
+            let keys = Vec::from_iter(keys.filter(|(_, value)| !is_volatile(value)));
+            let joined = Vec::from_iter(keys.iter().map(|(at, _)| *at));
+            let useful = [
+                scan.fixed_columns(index),
+                scan.plan.indexes[index].columns.len(),
+            ];
+            let rank = scan.rank(index, &joined);
+            let is_useful = joined.iter().any(|at| useful.contains(at)) && rank >= of_filters;
+            is_useful.then_some((rank, index, keys))
+        };
+        let all = (0..scan.regions.len()).rev().filter_map(ranked);
+        let (_, index, keys) = all.max_by_key(|(rank, ..)| *rank)?;
+        Some(Self {
+            scan: scan.clone(),
+            index,
+            outer,
+            keys,
+        })
     }
 
     /// Reads the first rows of the outer input, and returns the join that continues with them.
@@ -140,7 +155,7 @@ impl Lookup {
         }
         drop(all);
         if let Some(regions) = regions {
-            self.scan.joined_keys.get_or_init(|| regions);
+            self.scan.joined_keys.get_or_init(|| (self.index, regions));
         }
         let resumed = read.into_iter().zip(streams);
         let resumed = resumed.map(|(first, rest)| stream::iter(first).map(Ok).chain(rest).boxed());
@@ -158,7 +173,7 @@ impl Lookup {
             let values = value.evaluate(batch).ok()?.into_array(batch.num_rows());
             columns.push((*at, values.ok()?));
         }
-        self.scan.table.points(&columns)
+        self.scan.plan.indexes[self.index].points(&columns)
     }
 }
 
@@ -167,7 +182,7 @@ impl DisplayAs for IndexJoinExec {
         write!(
             f,
             "IndexJoinExec: looks up at most {ROWS_MAX} keys in {}",
-            self.lookup.scan.table.topic.name
+            self.lookup.scan.plan.table().topic.name
         )
     }
 }

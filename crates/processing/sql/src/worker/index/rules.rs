@@ -38,8 +38,8 @@ pub(crate) enum IndexRule {
 /// The scan below a chain of operators that sort rows, or treat each on its own.
 pub(crate) struct Chain {
     pub(crate) scan: Arc<IndexScan>,
-    /// For each of some expressions over the chain's rows, the position of its key column.
-    pub(crate) positions: Vec<Option<usize>>,
+    /// Some expressions over the chain's rows, over the columns of the scan.
+    exprs: Vec<PhysicalExprRef>,
     /// The filters of the chain over the columns of the scan, in the order in which they run.
     filters: Vec<PhysicalExprRef>,
     has_sort: bool,
@@ -97,10 +97,41 @@ impl Chain {
         }
         Some(Self {
             filters: exprs.drain(count..).rev().collect(),
-            positions: exprs.iter().map(|expr| scan.table.position(expr)).collect(),
+            exprs,
             scan,
             has_sort,
         })
+    }
+
+    /// Returns for each expression the position of its key column in an index.
+    pub(crate) fn positions(&self, index: usize) -> impl Iterator<Item = Option<usize>> {
+        let table = &self.scan.plan.indexes[index];
+        self.exprs.iter().map(|expr| table.position(expr))
+    }
+
+    /// Returns whether an index must be read backwards for an order, or `None` if it has another.
+    fn direction(&self, index: usize, order: &[PhysicalSortExpr]) -> Option<bool> {
+        let fixed = self.scan.fixed_columns(index);
+        let mut columns = self.scan.plan.indexes[index]
+            .columns
+            .iter()
+            .enumerate()
+            .skip(fixed);
+        let mut direction = None;
+        for (key, position) in order.iter().zip(self.positions(index)) {
+            if position? < fixed {
+                continue;
+            }
+            let (next, column) = columns.next()?;
+            let is_backwards = key.options.descending != column.is_descending;
+            if position != Some(next)
+                || key.options.nulls_first != key.options.descending
+                || *direction.get_or_insert(is_backwards) != is_backwards
+            {
+                return None;
+            }
+        }
+        Some(direction == Some(true))
     }
 }
 
@@ -112,37 +143,24 @@ fn pass_limit(node: &Plan) -> Option<()> {
     };
     let count = node.fetch()?.checked_add(skipped)?;
     let exprs = order.iter().map(|key| key.expr.clone()).collect();
-    let Chain {
-        scan,
-        positions,
-        filters,
-        ..
-    } = Chain::of(node.children().pop()?, exprs).filter(|chain| !chain.has_sort)?;
-    let fixed = scan.fixed_columns();
-    let mut columns = fixed..scan.table.columns.len();
-    let mut direction = None;
-    for (key, position) in order.iter().zip(positions) {
-        let is_descending = key.options.descending;
-        if position? >= fixed
-            && (position != columns.next()
-                || key.options.nulls_first != is_descending
-                || *direction.get_or_insert(is_descending) != is_descending)
-        {
-            return None;
-        }
-    }
+    let chain = Chain::of(node.children().pop()?, exprs).filter(|chain| !chain.has_sort)?;
     // The scan evaluates the filters too, and must count the same rows.
-    if filters.iter().any(is_volatile) {
+    if chain.filters.iter().any(is_volatile) {
         return None;
     }
-    let is_descending = direction == Some(true);
-    scan.first_rows
-        .set(FirstRows {
-            count,
-            is_descending,
-            filters,
-        })
-        .ok()
+    let scan = &chain.scan;
+    let best = scan.best_index();
+    let indexes = [best].into_iter().chain(0..scan.regions.len());
+    let (index, is_descending) = indexes
+        .filter(|index| scan.rank(*index, &[]) >= scan.rank(best, &[]))
+        .find_map(|index| Some((index, chain.direction(index, order)?)))?;
+    let first = FirstRows {
+        index,
+        count,
+        is_descending,
+        filters: chain.filters,
+    };
+    scan.first_rows.set(first).ok()
 }
 
 /// Converts an expression over the output of an operator to one over its input.
