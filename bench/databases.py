@@ -55,10 +55,10 @@ def converters(settings):
 class Database:
     """The throw-away PostgreSQL of the example, with commit timestamps."""
 
-    def __init__(self):
+    def __init__(self, has_syncs=False):
         self.port = broker.free_port()
         script = broker.HERE.parent / "examples/postgres-to-postgres/database.sh"
-        options = ["track_commit_timestamp=on", "fsync=off", "max_slot_wal_keep_size=-1", "max_replication_slots=64", "max_wal_size=4GB"]
+        options = ["track_commit_timestamp=on", f"fsync={has_syncs}", "max_slot_wal_keep_size=-1", "max_replication_slots=64", "max_wal_size=4GB"]
         self.process = subprocess.Popen([script, *options], env={**os.environ, "PORT": str(self.port)}, stdout=subprocess.PIPE)
         self.process.stdout.readline()
         self.source, self.target = (psycopg.connect(self.url(name), autocommit=True) for name in ("shop", "reports"))
