@@ -160,6 +160,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=2 cargo test --workspace --test slt files_pass_on_a_node",
     ),
     Check(
+        "all-kept-plans",
+        "cargo test --workspace --test slt files_pass_with_kept_plans -- --ignored",
+    ),
+    Check(
         "all-projects",
         "cargo test --workspace --test e2e projects:: -- --ignored --nocapture",
     ),

@@ -33,6 +33,7 @@ fn files_pass_on_a_node() {
 
 /// A worker keeps the plan of a statement at its second run.
 #[test]
+#[ignore = "runs each query three times; `cargo xtask test --all` runs it"]
 fn files_pass_with_kept_plans() {
     run_on_nodes(3);
 }

@@ -196,7 +196,7 @@ async fn an_index_forgets_the_records_that_an_election_has_lost() {
 #[tokio::test(start_paused = true)]
 async fn a_build_goes_on_after_its_query_has_given_up() {
     let view = View::new(true).await;
-    *view.harness.topics.read_delay.lock() = Duration::from_secs(70);
+    *view.harness.topics.read_delay.lock() = Duration::from_secs(100);
     let error = view.harness.fails("SELECT n FROM v WHERE k = 1").await;
     let error = error.to_string();
     assert!(error.contains("is still being built"), "{error}");
