@@ -31,7 +31,7 @@ KEEPS_DATA = {
         POST:/v1/.*/(events|test|discover|form|validate|commit|take-over|redeliver|replay|records|resend) POST:/v1/links/{}/(acls|promote)
         POST:/v1/tier/(backup|backup/start|new-cluster|offload|restore|restore/plan)
         DELETE:/v1/(alerts|connections|destinations|schedules|webhooks)/{} POST:/v1/(alerts|schedules)/{}/{}""",
-    "sql": "Query Create(View|Function|Table|Schema|Index) Drop(View|Function) AddColumns Cancel Write Insert Upsert",
+    "sql": "Query Create(View|Function|Table|Schema|Index) Drop(View|Function|Indexes) AddColumns Cancel Write Insert Upsert",
     "aws": """(Describe|List|Get|Create|Update|Put|Test|Tag|Untag|Enable|Disable|Send|Receive|ChangeMessage).* RemoveTargets
         Delete(Connection|ApiDestination|Message|MessageBatch) (Start|Cancel)MessageMoveTask""",
     "kafka": """(List|Create|Sasl|Read|Add).* .*(Describe|Fetch|Heartbeat|Telemetry|DelegationToken).* Produce Metadata

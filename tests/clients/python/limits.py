@@ -538,6 +538,17 @@ def json_path():
     return fails("sql", stdin=f"SELECT '1'::jsonb #> '{{a{',a' * 200}}}'")
 
 
+@case("Indexes of a table, and columns of an index", "32 each", r"\b32 indexes")
+def indexes():
+    statements = [f"CREATE INDEX number{number} ON indexed (n)" for number in range(33)]
+    return fails("sql", stdin="; ".join(["CREATE TABLE indexed (n int)", *statements]))
+
+
+@case("Indexes of a table, and columns of an index", "32 each", r"count of columns.*\b32\b")
+def index_columns():
+    return fails("sql", stdin=f"CREATE INDEX wide ON probe (_key{', _key' * 32})")
+
+
 @case("Nesting of the types of a result", "128 levels", r"depth of types.*\b128\b")
 def result_depth():
     steps = "".join(f", s{n + 1} AS (SELECT struct(a) AS a FROM s{n})" for n in range(130))
