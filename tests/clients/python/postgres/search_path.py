@@ -40,7 +40,7 @@ for sql in ["DESCRIBE prices", "SHOW COLUMNS FROM prices"]:
     assert "note" in str(db.run(sql).fetchall()), sql
 db.gives("SELECT current_schema, current_schemas(true), 'prices'::regclass = 'staging.prices'::regclass, 'public.prices'::regclass::text",
          [("staging", ["pg_catalog", "staging", "public"], True, "public.prices")])
-db.lists("SELECT relname FROM pg_class WHERE pg_table_is_visible(oid) ORDER BY 1", ["cheap", "copied", "prices", "rates", "total"])
+db.lists("SELECT relname FROM pg_class WHERE pg_table_is_visible(oid) ORDER BY 1", ["cheap", "copied", "i", "prices", "prices_pkey", "rates", "total"])
 
 # A prepared statement follows the path at each use.
 public.run('CREATE TABLE "ANONYMOUS".prices AS SELECT 1 AS id, 5::int AS n')
