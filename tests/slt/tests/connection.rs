@@ -18,7 +18,7 @@ impl<T: Read + Write + Send> Socket for T {}
 pub struct Connection {
     socket: Box<dyn Socket>,
     received: BytesMut,
-    /// How often each `SELECT` is sent. The last answer counts.
+    /// Number of runs of each `SELECT`. The last answer counts.
     pub runs: usize,
 }
 
