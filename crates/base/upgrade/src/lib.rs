@@ -37,5 +37,7 @@ pub const LEVEL_OF_SHARED_PLANS: i16 = 10;
 pub const LEVEL_OF_SINGLE_CALLS: i16 = 11;
 /// From this level on, a topic can have the indexes of `CREATE INDEX`.
 pub const LEVEL_OF_INDEXES: i16 = 12;
+/// From this level on, stored SQL can have [`Meaning::UNCOPIED_RANDOM`].
+pub const LEVEL_OF_UNCOPIED_RANDOM: i16 = 13;
 /// Highest level that this version supports, and the level of a new cluster.
-pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_INDEXES;
+pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_UNCOPIED_RANDOM;

@@ -35,13 +35,17 @@ impl Meaning {
     pub const SHARED_PLANS: Self = Self(4);
     /// A volatile call has one value for a row, however often the plan names it.
     pub const SINGLE_CALLS: Self = Self(5);
+    /// A random value is refused where a plan would compute it twice.
+    pub const UNCOPIED_RANDOM: Self = Self(6);
     /// The meaning of a new statement.
-    pub const CURRENT: Self = Self::SINGLE_CALLS;
+    pub const CURRENT: Self = Self::UNCOPIED_RANDOM;
 
     /// Returns the newest meaning that all nodes of a cluster at this feature level can run.
     #[must_use]
     pub fn at_level(level: i16) -> Self {
-        if level >= crate::LEVEL_OF_SINGLE_CALLS {
+        if level >= crate::LEVEL_OF_UNCOPIED_RANDOM {
+            Self::UNCOPIED_RANDOM
+        } else if level >= crate::LEVEL_OF_SINGLE_CALLS {
             Self::SINGLE_CALLS
         } else if level >= crate::LEVEL_OF_SHARED_PLANS {
             Self::SHARED_PLANS

@@ -42,7 +42,7 @@ const MATCHED_BYTES_MAX: usize = 4_000;
 const TESTED_ROW_BYTES_MAX: usize = 1_000;
 
 pub(crate) fn rewrite(tree: &mut (impl Visit + VisitMut), meaning: Meaning) -> Result<(), Error> {
-    if meaning >= Meaning::SINGLE_CALLS {
+    if meaning >= Meaning::UNCOPIED_RANDOM {
         walk_expressions(&*tree, check_random).continue_ok()?;
     }
     let columns = column_names(&*tree);

@@ -37,7 +37,7 @@ fn an_earlier_check_stops_only_at_later_renames() {
     assert!(node.stop());
     let log = node.folder().join(LOG);
     let mut bytes = fs::read(&log).unwrap();
-    replace_in_frames(&mut bytes, r#""meaning":5"#, r#""meaning":1"#);
+    replace_in_frames(&mut bytes, r#""meaning":6"#, r#""meaning":1"#);
     fs::write(log, bytes).unwrap();
     node.restart();
 

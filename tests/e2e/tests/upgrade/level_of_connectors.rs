@@ -18,7 +18,7 @@ fn nothing_new_is_stored_until_all_nodes_are_upgraded() {
     for node in &nodes {
         let log = node.folder().join(LOG);
         let mut bytes = fs::read(&log).unwrap();
-        replace_in_frames(&mut bytes, r#"feature_level":12"#, r#"feature_level": 8"#);
+        replace_in_frames(&mut bytes, r#"feature_level":13"#, r#"feature_level": 8"#);
         fs::write(log, bytes).unwrap();
     }
     std::thread::scope(|scope| {

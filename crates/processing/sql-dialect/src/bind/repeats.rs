@@ -131,7 +131,7 @@ impl Binder<'_> {
         // With this weight, a node that repeats the call is shared too.
         if let Some(call) = SharedExpression::call(&value.expr, GROWTH_MAX * nodes, &place)? {
             value.expr = call;
-        } else if repeats_call {
+        } else if repeats_call && Semantics::meaning_in(self.state) >= Meaning::UNCOPIED_RANDOM {
             volatile::check_unshared(&value.expr)?;
         }
         if exceeds(weight(&value.expr), UNSHARED_GROWTH_MAX)

@@ -57,3 +57,18 @@ async fn stored_sql_keeps_its_answers() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_new_sql_refuses_a_copied_random_value() {
+    let catalog = Catalog::new(Meaning::CURRENT);
+    for expression in [
+        "floor(random())::text LIKE ANY (ARRAY['0', '1'])",
+        "(0, 1) <= (floor(random()), 1)",
+        "coalesce(floor(random()), (SELECT max(j) FROM generate_series(1, 2) u(j) WHERE j = i)) = 0",
+    ] {
+        let sql = format!("SELECT {expression} AS v FROM generate_series(1, 1) t(i)");
+        assert_eq!(answer(&catalog, &sql, Meaning::SINGLE_CALLS).await, true);
+        let refusal = catalog.session.query(Request::new(&sql)).await.err();
+        assert!(refusal.unwrap().to_string().contains("a random value"));
+    }
+}
