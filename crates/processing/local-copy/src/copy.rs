@@ -46,7 +46,7 @@ pub struct Position {
 /// The committed entries of a compacted partition, sorted by key. Keys and values have any length.
 /// A drop loses the buffer, and the next [`Self::open`] has the position of the last write.
 pub struct LocalCopy {
-    files: Box<dyn Files>,
+    files: Arc<dyn Files>,
     buffer: Arc<Buffer>,
     /// Takes the place of `buffer`, which is empty meanwhile.
     load: Option<Load>,
@@ -75,7 +75,7 @@ impl LocalCopy {
         let position = files.get(keys::POSITION)?;
         Ok(Self {
             position: position.map(|text| String::from_utf8_lossy(&text).into_owned()),
-            ..Self::new(Box::new(files), limits)
+            ..Self::new(Arc::new(files), limits)
         })
     }
 
@@ -85,16 +85,16 @@ impl LocalCopy {
     /// The folder is open elsewhere, or the disk has failed.
     pub fn create(folder: &Path, limits: Limits) -> Result<Self, Error> {
         let files = TreeFiles::create(Folder::lock(folder)?, limits)?;
-        Ok(Self::new(Box::new(files), limits))
+        Ok(Self::new(Arc::new(files), limits))
     }
 
     /// Creates a copy without files or threads.
     #[must_use]
     pub fn in_memory(limits: Limits) -> Self {
-        Self::new(Box::new(MemoryFiles::default()), limits)
+        Self::new(Arc::new(MemoryFiles::default()), limits)
     }
 
-    fn new(files: Box<dyn Files>, limits: Limits) -> Self {
+    fn new(files: Arc<dyn Files>, limits: Limits) -> Self {
         Self {
             files,
             buffer: Arc::default(),
@@ -114,12 +114,11 @@ impl LocalCopy {
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let buffered = match &self.load {
-            Some(load) if !load.may_have(key) => return Ok(None),
-            Some(load) => load.entries.get(key),
-            None => self.buffer.get(key),
+            Some(load) => load.get(key).map(|value| value.map(Bytes::from)),
+            None => self.buffer.get(key).cloned(),
         };
         if let Some(value) = buffered {
-            return Ok(value.clone());
+            return Ok(value);
         }
         let stored = self.files.get(&keys::stored_key(key))?;
         Ok(stored.map(|stored| keys::value(key, stored)))
@@ -159,10 +158,11 @@ impl LocalCopy {
     }
 
     fn sorted_buffer(&self) -> Arc<Buffer> {
-        match &self.load {
-            Some(load) => Arc::new(load.entries.clone().into_iter().collect()),
-            None => self.buffer.clone(),
+        let mut buffer = self.buffer.clone();
+        for (key, value) in self.load.iter().flat_map(Load::changes) {
+            Arc::make_mut(&mut buffer).insert(key.into(), value.map(Bytes::from));
         }
+        buffer
     }
 
     /// Begins a load with this much memory, or ends it with `None`. In a load, [`Self::put`] is
@@ -205,14 +205,17 @@ impl LocalCopy {
         self.is_ahead = false;
         self.unwritten_bytes += RECORD_BYTES + position.text.len();
         self.position = Some(position.text);
-        let is_full = match &self.load {
-            Some(load) => load.is_full(self.unwritten_bytes),
-            None => self.unwritten_bytes >= self.limits.buffer_bytes,
-        };
-        if position.is_urgent || is_full {
-            return self.sync();
+        match &mut self.load {
+            _ if position.is_urgent => self.sync(),
+            Some(load) if load.is_full() => {
+                load.start_write(&self.files, self.position.clone())?;
+                // The next call of `sync` must still wait for that write.
+                self.unwritten_bytes = RECORD_BYTES;
+                Ok(())
+            }
+            None if self.unwritten_bytes >= self.limits.buffer_bytes => self.sync(),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Writes the buffer and its position as one run. Between a [`Self::put`] and the next
@@ -224,27 +227,20 @@ impl LocalCopy {
         if self.is_ahead || self.unwritten_bytes == 0 {
             return Ok(());
         }
-        let mut run: Vec<(Bytes, Option<Bytes>)> = Vec::with_capacity(self.buffered() + 1);
-        run.push((
-            keys::POSITION.into(),
-            self.position.as_deref().map(Bytes::from),
-        ));
-        let loaded = self.load.iter().flat_map(|load| &load.entries);
-        run.extend(self.buffer.iter().chain(loaded).map(|(key, value)| {
-            let value = value.as_ref().map(|value| keys::stored_value(key, value));
-            (keys::stored_key(key).into(), value)
-        }));
-        // Outside of a load, only long keys are out of order.
-        run.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-        self.files.ingest(run)?;
-        self.buffer = Arc::default();
-        self.load.iter_mut().for_each(|load| load.entries.clear());
+        let position = self.position.as_deref();
+        if let Some(load) = &mut self.load {
+            load.write(&self.files, position)?;
+        } else {
+            let changes = (self.buffer.iter()).map(|(key, value)| (&key[..], value.as_deref()));
+            (self.files).ingest(keys::stored_run(position, changes, self.buffer.len()))?;
+            self.buffer = Arc::default();
+        }
         self.unwritten_bytes = 0;
         Ok(())
     }
 
     fn buffered(&self) -> usize {
-        self.buffer.len() + self.load.as_ref().map_or(0, |load| load.entries.len())
+        self.buffer.len() + self.load.as_ref().map_or(0, Load::key_count)
     }
 
     /// Returns the text of the last position.

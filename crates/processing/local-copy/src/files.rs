@@ -1,11 +1,14 @@
 //! Port to the sorted files of a copy, and its fake. `lsm-tree` has no pluggable file system.
 
 use crate::{Bytes, Error};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) type Entry = (Bytes, Bytes);
 pub(crate) type Entries = Box<dyn DoubleEndedIterator<Item = Result<Entry, Error>> + Send>;
+/// Keys with their values, or `None` for a deletion.
+pub(crate) type Run<'a> = Box<dyn Iterator<Item = (Bytes, Option<Bytes>)> + 'a>;
 /// Returns the entries that a half-open range had when the snapshot was taken.
 pub(crate) type Version = Arc<dyn Fn(&[u8], &[u8]) -> Entries + Send + Sync>;
 
@@ -16,7 +19,7 @@ pub(crate) trait Files: Send + Sync {
     fn snapshot(&self) -> Version;
 
     /// Applies changes in ascending order of their keys, atomically and durably.
-    fn ingest(&mut self, run: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Error>;
+    fn ingest(&self, run: Run<'_>) -> Result<(), Error>;
 
     /// Lets many runs pile up, so that one compaction merges them all.
     fn delay_compaction(&self, _is_delayed: bool) {}
@@ -27,15 +30,15 @@ pub(crate) trait Files: Send + Sync {
 }
 
 #[derive(Default)]
-pub(crate) struct MemoryFiles(Arc<BTreeMap<Bytes, Bytes>>);
+pub(crate) struct MemoryFiles(Mutex<Arc<BTreeMap<Bytes, Bytes>>>);
 
 impl Files for MemoryFiles {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        Ok(self.0.get(key).cloned())
+        Ok(self.0.lock().get(key).cloned())
     }
 
     fn snapshot(&self) -> Version {
-        let entries = self.0.clone();
+        let entries = self.0.lock().clone();
         Arc::new(move |from, to| {
             let range = entries.range(Bytes::from(from)..Bytes::from(to));
             let all: Vec<_> = range
@@ -45,8 +48,9 @@ impl Files for MemoryFiles {
         })
     }
 
-    fn ingest(&mut self, run: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Error> {
-        let entries = Arc::make_mut(&mut self.0);
+    fn ingest(&self, run: Run<'_>) -> Result<(), Error> {
+        let mut entries = self.0.lock();
+        let entries = Arc::make_mut(&mut entries);
         for (key, value) in run {
             match value {
                 Some(value) => entries.insert(key, value),
@@ -57,7 +61,8 @@ impl Files for MemoryFiles {
     }
 
     fn disk_bytes(&self) -> u64 {
-        let sizes = self.0.iter().map(|(key, value)| key.len() + value.len());
+        let entries = self.0.lock();
+        let sizes = entries.iter().map(|(key, value)| key.len() + value.len());
         sizes.sum::<usize>() as u64
     }
 

@@ -9,6 +9,8 @@
 //! Long keys with the same cut form a group, which is adjacent in the files but not sorted.
 
 use crate::Bytes;
+use crate::files::Run;
+use crate::load::Change;
 use sha2::{Digest, Sha256};
 
 pub(crate) const POSITION: &[u8] = &[0];
@@ -37,9 +39,37 @@ pub(crate) fn stored_key(key: &[u8]) -> Vec<u8> {
     [ENTRY, &key[..CUT_BYTES], &Sha256::digest(key)[..]].concat()
 }
 
-pub(crate) fn stored_value(key: &[u8], value: &Bytes) -> Bytes {
+/// Returns a position and `count` changes of different keys as the files have them, and in that order.
+pub(crate) fn stored_run<'a>(
+    position: Option<&str>,
+    changes: impl Iterator<Item = Change<'a>>,
+    count: usize,
+) -> Run<'a> {
+    // Most comparisons need only the first bytes, and then follow no pointer.
+    let first_bytes = |key: &[u8]| {
+        let mut first = [0; size_of::<u128>()];
+        let length = key.len().min(first.len());
+        first[..length].copy_from_slice(&key[..length]);
+        u128::from_be_bytes(first)
+    };
+    let mut run = Vec::with_capacity(count);
+    run.extend(changes.map(|(key, value)| (first_bytes(key), key, value)));
+    run.sort_unstable_by_key(|&(first, key, _)| (first, key));
+    let cut = |key: &'a [u8]| (key.len() > CUT_BYTES).then(|| &key[..CUT_BYTES]);
+    for group in run.chunk_by_mut(|one, next| cut(one.1).is_some() && cut(one.1) == cut(next.1)) {
+        group.sort_by_cached_key(|(_, key, _)| stored_key(key));
+    }
+    let stored = run.into_iter().map(|(_, key, value)| {
+        let value = value.map(|value| stored_value(key, value));
+        (stored_key(key).into(), value)
+    });
+    let first = (POSITION.into(), position.map(Bytes::from));
+    Box::new([first].into_iter().chain(stored))
+}
+
+fn stored_value(key: &[u8], value: &[u8]) -> Bytes {
     if key.len() <= CUT_BYTES {
-        return value.clone();
+        return value.into();
     }
     let rest = &key[CUT_BYTES..];
     let length = (rest.len() as u64).to_le_bytes();

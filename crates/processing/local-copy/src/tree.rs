@@ -3,7 +3,7 @@
 //! The tree's memtable is never used: every write is an ingestion. Every read sees the newest
 //! version, and a snapshot keeps the files of its version, so a compaction keeps no old values.
 
-use crate::files::{Files, Version};
+use crate::files::{Files, Run, Version};
 use crate::folder::Folder;
 use crate::{Bytes, Error, Limits};
 use lsm_tree::checksum::ChecksummedWriter;
@@ -154,7 +154,7 @@ impl Files for TreeFiles {
         })
     }
 
-    fn ingest(&mut self, run: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Error> {
+    fn ingest(&self, run: Run<'_>) -> Result<(), Error> {
         let shared = &self.shared;
         shared.wait_for_room()?;
         guarded(&shared.folder, || {

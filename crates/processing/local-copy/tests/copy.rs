@@ -157,6 +157,22 @@ fn reads_equal_a_map_during_and_after_loads() {
 }
 
 #[test]
+fn a_copy_that_is_dropped_in_a_load_has_the_entries_of_its_position() {
+    for groups in [25, 40, 61] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut copy = LocalCopy::create(folder.path(), LIMITS).unwrap();
+        copy.set_load(Some(32 << 10)).unwrap();
+        (1..=groups).for_each(|group| apply(&mut copy, group));
+        drop(copy);
+        let copy = LocalCopy::open(folder.path(), LIMITS).unwrap();
+        let mut model = Model::new();
+        assert!(group_of(&copy) > groups / 2);
+        (1..=group_of(&copy)).for_each(|group| apply_to_model(&mut model, group));
+        assert_eq!(rows(copy.prefix(&[])).unwrap(), all(&model));
+    }
+}
+
+#[test]
 fn long_keys_with_one_start_are_sorted_in_parts() {
     on_both(|mut copy| {
         let key = |index: u8| [vec![7; 600], vec![index], vec![index; 70_000]].concat();
