@@ -135,7 +135,7 @@ pub fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan>
 }
 
 /// Like [`optimize`], with one pass of only the rules that a read of few rows needs. The plan must
-/// have no subquery. The result can have operators that only other rules make executable.
+/// have no correlated subquery. The result can have operators that only other rules make executable.
 pub fn optimize_small(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
     let rules = optimizer_rules::for_few_rows(state);
     let mut options = state.config_options().as_ref().clone();

@@ -22,8 +22,8 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_expr::{PhysicalExprRef, ScalarFunctionExpr};
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator as Op, Expr as Sql, Query, Select, SelectItem, SetExpr, Statement, Value,
-    ValueWithSpan, VisitorMut,
+    BinaryOperator as Op, Expr as Sql, FunctionArg, FunctionArgExpr, FunctionArguments, Query,
+    Select, SelectItem, SetExpr, Statement, Value, ValueWithSpan, VisitorMut,
 };
 use std::convert::Infallible;
 use std::hash::{Hash, Hasher};
@@ -35,6 +35,8 @@ const SLOT: &str = "$slot ";
 /// Start of the name of a formula's result. Its number follows.
 const RESULT: &str = "$result ";
 const NOW: &str = "now";
+/// Functions of one text that the binder treats alike for a literal and for any other value.
+const TEXT_FUNCTIONS: [&str; 2] = ["lower", "upper"];
 /// Most digits of a decimal in a slot. The planner treats longer ones in several ways.
 const DIGITS_MAX: usize = 30;
 
@@ -112,8 +114,18 @@ impl Places<'_> {
         while let Sql::Nested(inner) | Sql::Cast { expr: inner, .. } = operand {
             operand = inner;
         }
-        if let Sql::Value(literal) = operand {
-            (self.0)(literal);
+        match operand {
+            Sql::Value(literal) => (self.0)(literal),
+            Sql::Function(call)
+                if TEXT_FUNCTIONS.contains(&&*call.name.to_string().to_lowercase()) =>
+            {
+                if let FunctionArguments::List(list) = &mut call.args
+                    && let [FunctionArg::Unnamed(FunctionArgExpr::Expr(text))] = &mut list.args[..]
+                {
+                    self.operand(text);
+                }
+            }
+            _ => {}
         }
     }
 }
@@ -151,7 +163,13 @@ impl VisitorMut for Places<'_> {
                 low: left,
                 high: right,
                 ..
-            } => [left, right].into_iter().for_each(|it| self.operand(it)),
+            } => match (left.as_mut(), right.as_mut()) {
+                // These become comparisons of their fields.
+                (Sql::Tuple(left), Sql::Tuple(right)) => {
+                    left.iter_mut().chain(right).for_each(|it| self.operand(it));
+                }
+                (left, right) => [left, right].into_iter().for_each(|it| self.operand(it)),
+            },
             Sql::InList { list, .. } => list.iter_mut().for_each(|it| self.operand(it)),
             _ => {}
         }
@@ -179,7 +197,7 @@ impl Formulas {
     /// The plan depends on the time or the session in another way than through `now()`.
     pub fn hoist(plan: LogicalPlan, state: &SessionState) -> Result<(LogicalPlan, Self)> {
         let mut found = Vec::new();
-        let plan = plan.transform_up(|node| {
+        let plan = plan.transform_up_with_subqueries(|node| {
             let names = NamePreserver::new(&node);
             let node = node.map_expressions(|expr| {
                 let name = names.save(&expr);
@@ -246,7 +264,8 @@ impl Formulas {
             };
             Ok(Transformed::yes(ScalarUDF::from(result).call(Vec::new())))
         };
-        let linked = plan.transform_up(|node| node.map_expressions(|it| it.transform_up(call)));
+        let linked = plan
+            .transform_up_with_subqueries(|node| node.map_expressions(|it| it.transform_up(call)));
         Ok(linked?.data)
     }
 

@@ -67,6 +67,15 @@ def kept(sql, *values, client=db):
     return checked(sql, *values, client=client)
 
 
+def kept_for_new_values(sql):
+    def is_kept():
+        before = kept_runs()
+        db.run(sql, [100 + next(comments) % 30_000], prepare=False)
+        return kept_runs() != before
+
+    eventually(is_kept)
+
+
 # Each kind of value in each place of a slot
 NOON, ID = datetime.datetime(2024, 2, 29, 12, 0, 0, 500), uuid.UUID(int=0xABC)
 NUMBER = decimal.Decimal
@@ -88,6 +97,9 @@ READS = [
     "SELECT id FROM @ WHERE v = %s AND id IN (1, 2)",
     "SELECT id FROM @ WHERE id = 1 AND v NOT BETWEEN %s AND v",
     "SELECT v + %s AS sum FROM @ WHERE id = 1",
+    "SELECT id FROM @ WHERE id = 1 AND v = LOWER(%s)",
+    "SELECT id FROM @ WHERE id = 1 AND (v, id) <= (%s, 1)",
+    "SELECT EXISTS (SELECT FROM @ WHERE id = 1 AND v = %s)",
 ]
 db.run("SET TIME ZONE 'Europe/Oslo'")
 for number, (kind, values) in enumerate(KINDS.items()):
@@ -124,13 +136,27 @@ for sql in [
     "SELECT * FROM v WHERE a BETWEEN 1 AND %s ORDER BY n DESC",
     "SELECT t.b, v.n FROM t JOIN v ON v.a = t.a WHERE t.a = %s ORDER BY 1",
     "SELECT b, count(*) FROM t WHERE a IN (%s, 2) GROUP BY 1 ORDER BY 2, 1 LIMIT 1",
+    "SELECT a, b FROM t WHERE (a, b) > (%s, 'x') ORDER BY a, b LIMIT 2",
+    "SELECT NOT EXISTS (SELECT 1 FROM t WHERE a = %s AND b = upper('x'))",
+    "SELECT (SELECT max(n) FROM t WHERE a = %s), (SELECT max(n) FROM t WHERE a = 2)",
+    "SELECT b FROM t WHERE a = 1 AND n < (SELECT n FROM v WHERE a = %s) ORDER BY b LIMIT 1",
 ]:
     kept(sql, 1)
+    kept_for_new_values(sql)
     for value in [2, 3, 0, 1]:
         checked(sql, value)
+for value in [2, 2, 2, 1, 3, 2]:
+    same(checked("SELECT (SELECT n FROM t WHERE a = %s)", value) == [(30,)], value == 2)
 for sql in ["SELECT b, n FROM t WHERE a = 1 ORDER BY %s", "SELECT b, n FROM t WHERE a = 1 ORDER BY b LIMIT %s", "SELECT 6 / (%s - 2)"]:
     for value in [1, 1, 1, 2, 2, 2, 1, 3]:
         checked(sql, value)
+
+# One plan gives a result for a single message, and one that needs many.
+db.run("CREATE TABLE wide (id int PRIMARY KEY, note text); INSERT INTO wide SELECT i, repeat('x', 999) || i FROM generate_series(1, 4000) n(i)")
+sql = "SELECT id, note FROM wide WHERE id BETWEEN 1 AND %s ORDER BY id"
+kept(sql, 2)
+for last in [1, 1500, 2, 4000, 0, 900]:
+    same([row[0] for row in checked(sql, last)], list(range(1, last + 1)))
 
 # now(), the session and the past
 sql = "SELECT now() - interval '1 day' FROM v WHERE a = %s"

@@ -28,7 +28,9 @@ pub(crate) fn optimize(state: &mut SessionState, plan: &LogicalPlan) -> Option<L
     // The operators that spill need their inputs sorted.
     if !state.runtime_env().disk_manager.tmp_files_enabled() && is_candidate(plan) {
         let trial = millstream_sql_dialect::optimize_small(state, plan);
-        optimized = trial.ok().filter(has_few_rows);
+        optimized = trial
+            .ok()
+            .filter(|it| has_few_rows(it) && has_small_subqueries(it));
     }
     let options = state.config_mut().options_mut();
     options.optimizer.enable_round_robin_repartition = optimized.is_none();
@@ -43,13 +45,14 @@ pub(crate) const fn is_chosen(options: &ConfigOptions) -> bool {
     !options.optimizer.enable_round_robin_repartition
 }
 
-/// Returns whether a plan is small, has no subquery, and reads only tables with a key.
+/// Returns whether a plan is small, has no correlated subquery, and reads only tables with a key.
 pub(crate) fn is_candidate(plan: &LogicalPlan) -> bool {
     let mut operators = 0;
     let visited = plan.apply_with_subqueries(|node| {
         operators += 1;
         let is_possible = match node {
-            LogicalPlan::Subquery(_) | LogicalPlan::Distinct(_) => false,
+            LogicalPlan::Subquery(subquery) => subquery.outer_ref_columns.is_empty(),
+            LogicalPlan::Distinct(_) => false,
             LogicalPlan::TableScan(scan) => has_key(scan),
             _ => true,
         };
@@ -116,6 +119,27 @@ fn has_few_rows(plan: &LogicalPlan) -> bool {
         | P::Analyze(_) => plan.inputs().into_iter().all(has_few_rows),
         _ => false,
     }
+}
+
+/// Returns whether each subquery gives one value from few rows. The others need rules that make joins.
+fn has_small_subqueries(plan: &LogicalPlan) -> bool {
+    let is_unfit = |part: &Expr| {
+        Ok(match part {
+            Expr::ScalarSubquery(query) => !has_few_rows(&query.subquery),
+            Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => true,
+            other => matches!(other, Expr::OuterReferenceColumn(..)),
+        })
+    };
+    let visited = plan.apply_with_subqueries(|node| {
+        node.apply_expressions(|expr| {
+            Ok(if expr.exists(is_unfit)? {
+                TreeNodeRecursion::Stop
+            } else {
+                TreeNodeRecursion::Continue
+            })
+        })
+    });
+    matches!(visited, Ok(TreeNodeRecursion::Continue))
 }
 
 /// A plan with slots is kept, which saves more than a second stream could.
