@@ -367,12 +367,7 @@ impl Statements {
                 hint: "this transaction has dropped it".to_owned(),
             });
         }
-        if self
-            .streams
-            .specs()
-            .iter()
-            .any(|spec| spec.view.is_some() && spec.output == name)
-        {
+        if self.engine.is_view(name) {
             return Err(Error::Invalid {
                 reason: format!(
                     "{name:?} is a materialized view; insert into the topics that it reads"

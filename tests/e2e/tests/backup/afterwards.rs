@@ -194,3 +194,24 @@ fn a_restore_outlasts_an_outage_and_leaves_topics_as_they_were() {
     ok(&node, "topic alter plain -c cleanup.policy=compact");
     assert_eq!(ok(&node, "topic consume plain"), "one\n");
 }
+
+#[test]
+fn a_restored_table_has_its_index() {
+    let store = Store::new();
+    let token = millstream_e2e::join_token();
+    let old = store.node(&[BACKUP, &token]);
+    let sql = |node: &Node, text: &str| node.ok(&["sql", "-o", "csv", "-c", text]);
+    sql(
+        &old,
+        "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE INDEX by_n ON t (n);
+         INSERT INTO t VALUES (1, 5), (2, 7), (3, 7); DELETE FROM t WHERE id = 3",
+    );
+    back_up(&old);
+    drop(old);
+    let new = store.node(&[&token]);
+    ok(&new, "tier restore --yes");
+    let query = "SELECT id FROM t WHERE n = 7";
+    assert_eq!(sql(&new, query), "id\n2\n");
+    let plan = sql(&new, &format!("EXPLAIN ANALYZE {query}"));
+    assert!(plan.contains("IndexScan: t, index=by_n"), "{plan}");
+}

@@ -20,6 +20,7 @@ pub(super) struct Cursor {
     /// Columns of the current batch.
     batch: Vec<Values>,
     unsent: Range<usize>,
+    batch_count: u64,
     zone: Option<Tz>,
     /// Error of the query. A held cursor repeats it, so that its rows do not seem complete.
     failure: Option<Error>,
@@ -33,6 +34,7 @@ impl Cursor {
             rows: Some(rows),
             batch: Vec::new(),
             unsent: 0..0,
+            batch_count: 0,
             zone: zone.and_then(|name| name.parse().ok()),
             failure: None,
         }
@@ -95,8 +97,11 @@ impl Cursor {
             && let Some(rows) = &mut self.rows
         {
             // Encoding runs on an I/O thread, whose other connections must not wait for a long
-            // result.
-            tokio::task::yield_now().await;
+            // result. A yield costs a system call, which a short one is spared.
+            if self.batch_count > 1 {
+                tokio::task::yield_now().await;
+            }
+            self.batch_count += 1;
             if let Some(batch) = rows.batches.next().await.transpose()? {
                 let columns = rows.schema.fields().iter().zip(batch.columns());
                 self.batch = columns

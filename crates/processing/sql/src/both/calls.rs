@@ -22,5 +22,6 @@ pub(crate) mod message;
 pub(crate) mod outcome;
 pub(crate) mod prefetch;
 pub(crate) mod protocol;
+mod socket;
 pub(crate) mod spool;
 pub(crate) mod statement;

@@ -146,12 +146,23 @@ impl Engine {
             None => self.config.runtime.compute.clone(),
         };
         let threads = Threads::new(&compute, threads_max(), self.config.limits.memory_bytes_max);
-        let planned = threads.run(plan);
-        let plan = match select(planned.boxed(), &mut end).await {
+        let is_relayed = self.workers().is_some();
+        let planned = if is_relayed {
+            plan.map(Ok).boxed()
+        } else {
+            threads.run(plan).boxed()
+        };
+        let plan = match select(planned, &mut end).await {
             futures::future::Either::Left((planned, _)) => planned??,
             futures::future::Either::Right((error, _)) => return Err(error),
         };
-        Ok(QueryStream::new(threads, context, plan, end, permit))
+        Ok(QueryStream::new(
+            (threads, is_relayed),
+            context,
+            plan,
+            end,
+            permit,
+        ))
     }
 
     /// Returns the error that ends a running query: its time is over, or the node stops.
@@ -376,6 +387,12 @@ impl Engine {
     pub fn newest_meaning(&self) -> Meaning {
         let host = self.host();
         host.map_or(Meaning::CURRENT, millstream_task::Host::newest_meaning)
+    }
+
+    /// Returns whether a name is that of a materialized view, in a node.
+    #[must_use]
+    pub fn is_view(&self, name: &str) -> bool {
+        self.materialized.stored(name).is_some()
     }
 
     pub(crate) fn view_spec(&self, name: &str) -> Option<StreamSpec> {

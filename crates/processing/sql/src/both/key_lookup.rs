@@ -2,13 +2,13 @@
 //! each column of its key. It needs a worker only once. Values in its text count as parameters.
 //!
 //! The worker that plans it sends a [`LookupPlan`], which has positions and no expressions. The node
-//! keeps that by the statement's text, and answers later runs from the table's index. Each run
-//! compares the table's [`Definition`], and takes rights, offsets, the open transaction and the
-//! health of a view from its own context. A run that meets anything unusual goes to a worker.
+//! keeps that by the statement's text, and answers later runs from the table's index, until the
+//! [version of the catalog](crate::both::calls::catalog_version) changes. Each run takes rights, offsets,
+//! the open transaction and the health of a view from its own context. A run that meets anything
+//! unusual goes to a worker.
 
 pub(crate) mod plan;
 
-use crate::both::catalog::{Catalog, PUBLIC};
 use crate::both::index::IndexedTable;
 use crate::both::limits::RESULT_BYTES_MAX;
 use crate::both::query::Context;
@@ -16,25 +16,21 @@ use crate::both::session::Goal;
 use crate::both::topic::latest::LatestTable;
 use crate::both::view::health::OnPartial;
 use crate::node::lookup_operand as operand;
-use crate::{Error, Parameter, Request, Right, Session, StreamSpec, batch_bytes};
+use crate::{Error, Parameter, Request, Right, Session, batch_bytes};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
-use datafusion::catalog::CatalogProvider;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use futures::TryStreamExt;
-use millstream_schema::{Registered, key_subject, value_subject};
 use millstream_sql_dialect::{PositionedToken, tokens};
-use millstream_task::TopicView;
 use parking_lot::Mutex;
 use plan::LookupPlan;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Number of lookups that a node keeps. A further one replaces an arbitrary one.
 const LOOKUPS_MAX: usize = 256;
-/// Size limit of the statement of a kept lookup, and of the schemas of its table.
+/// Size limit of the statement of a kept lookup.
 const TEXT_BYTES_MAX: usize = 32 << 10;
 
 /// The kept lookups of a node. All users share them.
@@ -53,7 +49,6 @@ pub(crate) struct StatementKey {
 /// A lookup as its worker has planned it.
 pub(crate) struct PlannedLookup {
     pub(crate) plan: LookupPlan,
-    pub(crate) definition: Definition,
     pub(crate) parameter_types: SchemaRef,
 }
 
@@ -63,17 +58,8 @@ pub(crate) struct KeyLookup {
     schema: SchemaRef,
     /// See [`crate::Frontend::findings`].
     findings: Option<Value>,
-}
-
-/// All metadata from which the catalog derives a table.
-#[derive(PartialEq, Serialize, Deserialize)]
-pub(crate) struct Definition {
-    topic: TopicView,
-    view: Option<StreamSpec>,
-    /// The schemas of keys and values, and those that they refer to.
-    schemas: Vec<Registered>,
-    /// An earlier version can have the primary key.
-    versions: Vec<(i32, i32)>,
+    /// Version of the catalog.
+    version: u64,
 }
 
 impl StatementKey {
@@ -131,16 +117,11 @@ pub(crate) fn with_parameters(request: &Request) -> Option<Request> {
 
 impl KeyLookups {
     /// Returns the lookup of a statement if it is current and the caller may run it.
-    pub(crate) fn get(
-        &self,
-        key: &StatementKey,
-        session: &Session,
-        context: &Context,
-    ) -> Option<Arc<KeyLookup>> {
+    pub(crate) fn get(&self, key: &StatementKey, session: &Session) -> Option<Arc<KeyLookup>> {
         let lookup = self.0.lock().get(key)?.clone();
         let may = |right| session.access.may(right, &lookup.table.topic.name);
-        (may(Right::Describe) && may(Right::Read) && lookup.planned.definition.is_current(context))
-            .then_some(lookup)
+        let is_usable = may(Right::Describe) && may(Right::Read) && lookup.is_current(session);
+        is_usable.then_some(lookup)
     }
 
     pub(crate) fn keep(&self, key: StatementKey, lookup: KeyLookup) {
@@ -153,22 +134,30 @@ impl KeyLookups {
 }
 
 impl KeyLookup {
-    /// Returns `None` if the node finds another table than the worker did.
+    /// Returns `None` if the catalog has changed since `version`, at which the worker has planned.
     pub(crate) async fn new(
-        planned: PlannedLookup,
+        (planned, version): (PlannedLookup, u64),
         schema: SchemaRef,
         findings: Option<Value>,
-        context: Arc<Context>,
+        session: &Session,
     ) -> Option<Self> {
-        let tables = Catalog(context.clone(), context.semantics.meaning).schema(PUBLIC)?;
-        let provider = tables.table(&planned.plan.table).await.ok()??;
-        let table = plan::indexed(provider.as_ref())?;
-        planned.definition.is_current(&context).then_some(Self {
+        let table = session
+            .context()
+            .indexed(&planned.plan.table)
+            .await
+            .ok()??;
+        let lookup = Self {
             planned,
             table,
             schema,
             findings,
-        })
+            version,
+        };
+        lookup.is_current(session).then_some(lookup)
+    }
+
+    pub(crate) fn is_current(&self, session: &Session) -> bool {
+        session.engine.catalog_version.get() == Some(self.version)
     }
 
     /// Returns the whole result, or `None` if a worker must run the statement.
@@ -178,6 +167,9 @@ impl KeyLookup {
         goal: &Goal,
         context: &Arc<Context>,
     ) -> Result<Option<RecordBatch>, Error> {
+        if context.log.topic(&self.table.topic.name).is_none() {
+            return Ok(None);
+        }
         context.log.require_on_referenced(Right::Read)?;
         if let Some((frontend, findings)) = request.frontend.as_ref().zip(self.findings.clone()) {
             frontend.set_findings(findings);
@@ -187,11 +179,7 @@ impl KeyLookup {
             Goal::ParameterTypes => &self.planned.parameter_types,
             Goal::View(_) => return Ok(None),
             Goal::Rows | Goal::RowsAndLookup => {
-                return match self.row(&request.parameters, context).await {
-                    // The replacement of a view can delete its topic under a query.
-                    Err(_) if !self.planned.definition.is_current(context) => Ok(None),
-                    row => row,
-                };
+                return self.row(&request.parameters, context).await;
             }
         };
         Ok(Some(RecordBatch::new_empty(schema.clone())))
@@ -246,39 +234,5 @@ impl KeyLookup {
             plan.columns.iter().map(column).collect(),
         );
         Ok(row.ok().filter(|row| batch_bytes(row) <= RESULT_BYTES_MAX))
-    }
-}
-
-impl Definition {
-    /// Returns `None` if the topic does not exist, or its schemas are too large.
-    pub(crate) fn of(topic: &str, context: &Context) -> Option<Self> {
-        let registry = &context.schemas;
-        let subjects = [key_subject(topic), value_subject(topic)];
-        let mut open = Vec::from_iter(subjects.iter().filter_map(|one| registry.latest(one)));
-        let mut schemas = Vec::new();
-        let mut free_bytes = TEXT_BYTES_MAX;
-        while let Some(schema) = open.pop() {
-            free_bytes = free_bytes.checked_sub(schema.text.len().max(1))?;
-            open.extend(
-                schema
-                    .references
-                    .iter()
-                    .filter_map(|one| match one.version {
-                        -1 => registry.latest(&one.subject),
-                        version => registry.by_version(&one.subject, version),
-                    }),
-            );
-            schemas.push(schema);
-        }
-        Some(Self {
-            topic: context.log.topic(topic)?,
-            view: context.materialized.spec(topic),
-            schemas,
-            versions: registry.version_ids(&subjects[1]),
-        })
-    }
-
-    fn is_current(&self, context: &Context) -> bool {
-        Self::of(&self.topic.name, context).as_ref() == Some(self)
     }
 }

@@ -148,8 +148,9 @@ pub struct QueryStream {
 }
 
 impl QueryStream {
+    /// `is_relayed` is set if a worker computes the rows.
     pub(crate) fn new(
-        threads: Threads,
+        (threads, is_relayed): (Threads, bool),
         context: Arc<Context>,
         plan: SendableRecordBatchStream,
         interruption: BoxFuture<'static, Error>,
@@ -158,7 +159,7 @@ impl QueryStream {
         let (sender, batches) = mpsc::channel(BUFFERED_BATCHES_MAX);
         let schema = plan.schema();
         let waiter = context.waiter.clone();
-        let pump = pump(
+        let mut pump = pump(
             plan,
             sender,
             context.clone(),
@@ -169,17 +170,21 @@ impl QueryStream {
             Ok(())
         })
         .boxed();
+        // A small result has arrived whole, and needs no task.
+        let is_done = is_relayed && (&mut pump).now_or_never().is_some();
         // The eviction runs on the threads of the query, so that it frees the memory of the plan
         // even if the client never polls again.
-        let pump =
-            select(permit.evicted().map(Err).boxed(), pump).map(|first| first.factor_first().0);
-        let pump = threads.run(pump).map(Result::flatten).boxed();
+        let pump = (!is_done).then(|| {
+            let first = select(permit.evicted().map(Err).boxed(), pump);
+            let pump = first.map(|first| first.factor_first().0);
+            threads.run(pump).map(Result::flatten).boxed()
+        });
         permit.set_idle(true);
         Self {
             schema,
             context,
             batches,
-            pump: Some(pump),
+            pump,
             interruption,
             is_finished: false,
             threads,

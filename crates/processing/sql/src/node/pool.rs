@@ -291,15 +291,18 @@ impl Workers {
         }
     }
 
-    /// Keeps a worker if it stops its statement in time and is still small.
-    async fn take_back(self: Arc<Self>, process: Arc<Process>, is_reset: bool) {
-        let is_idle = is_reset
-            || tokio::select! {
-                answer = process.switch.link.call("reset", Message::default()) => answer.is_ok(),
-                () = self.runtime.clock.sleep(CANCEL_TIME_MAX) => false,
-            };
-        if is_idle
-            && self.is_small(&process)
+    /// Keeps a worker if it stops its statement in time.
+    async fn reset(self: Arc<Self>, process: Arc<Process>) {
+        tokio::select! {
+            Ok(_) = process.switch.link.call("reset", Message::default()) => {}
+            () = self.runtime.clock.sleep(CANCEL_TIME_MAX) => return,
+        }
+        self.take_back(process);
+    }
+
+    /// Keeps an idle worker if it is still small.
+    fn take_back(&self, process: Arc<Process>) {
+        if self.is_small(&process)
             && let Some(memory) = process.memory.upgrade()
         {
             memory.lease.set_at_rest(true);
@@ -384,8 +387,11 @@ impl Drop for Worker {
             memory.claim.lock().take();
         }
         if let Some(pool) = self.pool.as_ref().filter(|_| self.death().is_none()) {
+            if self.is_reset {
+                return pool.take_back(self.process.clone());
+            }
             let _io = pool.io.enter();
-            let returned = pool.clone().take_back(self.process.clone(), self.is_reset);
+            let returned = pool.clone().reset(self.process.clone());
             pool.runtime
                 .tasks
                 .spawn_until_stopped("reset an SQL worker", returned);

@@ -52,7 +52,6 @@ impl Process {
             let _ = rustix::net::sockopt::set_socket_send_buffer_size(socket, SOCKET_BUFFER_BYTES);
             socket.set_nonblocking(true)?;
         }
-        let socket = UnixStream::from_std(ours)?;
         let (requests, their_requests) = std::os::unix::net::UnixStream::pair()?;
         requests.set_nonblocking(true)?;
         let mut requests = UnixStream::from_std(requests)?;
@@ -99,7 +98,7 @@ impl Process {
                     std::future::pending::<()>().await;
                 };
                 tokio::select! {
-                    () = link.run(socket, accept) => {}
+                    () = link.run(ours, accept) => {}
                     () = answers => {}
                 }
             };

@@ -8,6 +8,7 @@
 //! All plans end with the [version of the catalog](crate::both::calls::catalog_version).
 
 mod plan;
+pub(crate) mod short_run;
 mod statement;
 mod terms;
 

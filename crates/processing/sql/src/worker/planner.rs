@@ -5,7 +5,7 @@ use crate::both::calls::catalog_version::KnownCatalog;
 use crate::both::catalog::CATALOG;
 use crate::both::engine::execute_plan;
 use crate::both::key_lookup::plan::LookupPlan;
-use crate::both::key_lookup::{Definition, PlannedLookup, with_parameters};
+use crate::both::key_lookup::{PlannedLookup, with_parameters};
 use crate::both::query::Context;
 use crate::both::session::access::Right;
 use crate::both::session::frontend::Relations;
@@ -280,7 +280,7 @@ impl Planner {
 
     /// Plans a key lookup again without the values of its parameters.
     async fn lookup(&self, state: &mut SessionState, request: Request) -> Option<PlannedLookup> {
-        // The definition of a lookup covers only one table, and no view or inlined function.
+        // A run of a lookup checks the rights on one table, and on no view or inlined function.
         if self.has_views.load(Ordering::Relaxed)
             || !self.context.functions.bound.lock().is_empty()
             || self.context.log.readable.lock().len() != 1
@@ -296,7 +296,6 @@ impl Planner {
         let plan = LookupPlan::of(&planned.plan).filter(LookupPlan::has_only_parameters)?;
         let types = parameters::types(&planned.parameters, request.parameters.len());
         Some(PlannedLookup {
-            definition: Definition::of(&plan.topic, &self.context)?,
             plan,
             parameter_types: Arc::new(types),
         })

@@ -29,6 +29,7 @@ use serde_json::{Map, Value};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Maximum number of answers that one query keeps.
@@ -45,6 +46,11 @@ pub(crate) struct Proxy {
     catalog: Mutex<(Arc<KnownCatalog>, bool)>,
     /// Time of the node at the start of the running query.
     pub(crate) query_time_ms: Mutex<Option<i64>>,
+    /// Set once the running query has asked the node for offsets.
+    has_asked: AtomicBool,
+    /// `Some` during a [short run](super::kept::short_run), whose thread serves the link and so cannot
+    /// block on it. The flag is set once a lookup has failed for that reason.
+    pub(crate) has_missed: Mutex<Option<bool>>,
 }
 
 impl Proxy {
@@ -55,6 +61,8 @@ impl Proxy {
             cache: Mutex::default(),
             catalog: Mutex::default(),
             query_time_ms: Mutex::default(),
+            has_asked: AtomicBool::new(false),
+            has_missed: Mutex::default(),
         }
     }
 
@@ -67,6 +75,7 @@ impl Proxy {
     /// Like [`Self::set_caching`], and keeps all that is known of this version of the catalog.
     pub(crate) fn begin_query(&self, version: Option<u64>) {
         self.set_caching(true);
+        self.has_asked.store(false, Ordering::Relaxed);
         let (known, is_current) = &mut *self.catalog.lock();
         *is_current = version.is_some();
         if let Some(version) = version.filter(|it| *it != known.version) {
@@ -194,6 +203,10 @@ impl Proxy {
         let answer = match known.as_ref().and_then(|it| it.answer(&request.json)) {
             Some(answer) => answer,
             None => {
+                if let Some(has_missed) = self.has_missed.lock().as_mut() {
+                    *has_missed = true;
+                    return Err(Error::Stopping);
+                }
                 let answer = wait(self.link.call("lookup", request.clone()))?;
                 known
                     .iter()
@@ -225,9 +238,12 @@ impl Proxy {
     }
 
     pub(crate) async fn ask<T: DeserializeOwned>(&self, read: Read) -> Result<T, TaskError> {
-        if let Some(answer) = self.take_preloaded(&read) {
+        // An end that came with the query can be older than the answer to a call.
+        let is_outdated = matches!(read, Read::LogEnd(_)) && self.has_asked.load(Ordering::Relaxed);
+        if !is_outdated && let Some(answer) = self.take_preloaded(&read) {
             return Ok(answer);
         }
+        self.has_asked.store(true, Ordering::Relaxed);
         self.link.call("read", Message::new(&read)).await?.head()?
     }
 }

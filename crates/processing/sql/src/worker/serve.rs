@@ -1,5 +1,6 @@
-//! The main function of a worker. Its main thread serves only the socket, so the process ends with
-//! its node even while a statement never yields.
+//! The main function of a worker. One thread serves the socket and the [short runs](super::kept::short_run),
+//! and the compute threads all other work. The main thread only waits for the end of the socket, so the
+//! process ends with its node even while a statement never yields.
 
 use crate::both::calls::lease::{LEASE_BYTES_MIN, return_unused};
 use crate::both::calls::link::{Channel, Link, Side};
@@ -14,11 +15,14 @@ use millstream_runtime::{
 };
 use millstream_sql_dialect::QueryBudget;
 use parking_lot::Mutex;
-use std::io;
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use rustix::net::{Shutdown, shutdown};
 use std::os::fd::AsFd;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::UnixStream;
+use std::{io, thread};
 use tokio::runtime::{Builder, Handle};
 
 /// Memory for plans, buffers and the allocator, beyond that of a statement's data.
@@ -44,6 +48,7 @@ pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
     let budget = setup
         .is_pooled
         .then(|| Arc::new(QueryBudget::new(memory_bytes)));
+    let link_budget = budget.clone();
     let compute = Builder::new_multi_thread()
         .worker_threads(if setup.is_pooled {
             threads_max() + 1
@@ -53,7 +58,7 @@ pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
         .thread_name("query")
         .thread_stack_size(STACK_BYTES)
         .on_thread_start(move || {
-            // The main thread keeps its priority, because every call to the node waits for it.
+            // The thread of the link keeps its priority, because every call to the node waits for it.
             millstream_os::lower_thread_priority(NICENESS);
             if let Some(budget) = &budget {
                 budget.clone().enter();
@@ -61,10 +66,23 @@ pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
         })
         .enable_time()
         .build()?;
-    let main = Builder::new_current_thread().enable_all().build()?;
-    let served = main.block_on(serve(setup, load_frontend, compute.handle()));
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = compute.handle().clone();
+    let link = thread::Builder::new().stack_size(STACK_BYTES);
+    link.spawn(move || {
+        link_budget.into_iter().for_each(QueryBudget::enter);
+        let served = AssertUnwindSafe(|| runtime.block_on(serve(setup, load_frontend, &handle)));
+        if let Ok(Err(error)) = catch_unwind(served) {
+            eprintln!("{error}");
+        }
+        // This also ends the wait of the main thread.
+        let _ = shutdown(io::stdin(), Shutdown::Both);
+    })?;
+    let socket = io::stdin();
+    // On macOS, a message can also end the wait.
+    while retry_on_intr(|| poll(&mut [PollFd::new(&socket, PollFlags::HUP)], None))? == 0 {}
     compute.shutdown_background();
-    served
+    Ok(())
 }
 
 /// Fails if a task of the current statement has panicked. An exchange between nodes takes a panic for
@@ -104,7 +122,7 @@ async fn handle(
 }
 
 async fn serve(setup: Setup, load_frontend: LoadFrontend, compute: &Handle) -> io::Result<()> {
-    let socket = UnixStream::from_std(io::stdin().as_fd().try_clone_to_owned()?.into())?;
+    let socket = io::stdin().as_fd().try_clone_to_owned()?.into();
     let link = Link::new(Side::Worker);
     let proxy = Arc::new(Proxy::new(link.clone(), load_frontend));
     let clock = Arc::new(SystemClock::new());
@@ -140,12 +158,11 @@ async fn serve(setup: Setup, load_frontend: LoadFrontend, compute: &Handle) -> i
             return runtime.tasks.spawn("reset", done);
         }
         let session = session.clone();
-        let _compute = compute.enter();
-        runtime.tasks.spawn("call of the node", async move {
-            channel
-                .serve(Box::pin(handle(&name, &session, request, &channel)))
-                .await;
-        });
+        if name == "query" {
+            let call = start_query(session, request, channel, compute.clone());
+            return runtime.tasks.spawn("short run", call);
+        }
+        start(name, session, (request, channel), compute);
     });
     tokio::select! {
         () = served => {}
@@ -154,9 +171,34 @@ async fn serve(setup: Setup, load_frontend: LoadFrontend, compute: &Handle) -> i
     Ok(())
 }
 
+/// Runs a call on the compute threads.
+fn start(name: String, session: Session, (request, channel): (Message, Channel), compute: &Handle) {
+    let tasks = session.engine.runtime().tasks.clone();
+    let _compute = compute.enter();
+    tasks.spawn("call of the node", async move {
+        channel
+            .serve(Box::pin(handle(&name, &session, request, &channel)))
+            .await;
+    });
+}
+
+async fn start_query(session: Session, request: Message, channel: Channel, compute: Handle) {
+    let answer = tokio::select! {
+        biased;
+        () = channel.closed() => return,
+        answer = Box::pin(statement::short_answer(&session, &request)) => answer,
+    };
+    match answer {
+        Some(answer) => channel.serve(channel.send(answer)).await,
+        None => start("query".to_owned(), session, (request, channel), &compute),
+    }
+}
+
 /// Answers once nothing of the last statement is left.
 async fn reset(proxy: Arc<Proxy>, runtime: Runtime, compute: Handle, channel: Channel) {
-    while compute.metrics().num_alive_tasks() > 0 {
+    // The only task of this thread must be the reset itself.
+    let own = Handle::current();
+    while own.metrics().num_alive_tasks() + compute.metrics().num_alive_tasks() > 1 {
         runtime.clock.sleep(Duration::from_millis(1)).await;
     }
     forget_statement(&proxy);

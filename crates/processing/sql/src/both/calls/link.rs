@@ -12,9 +12,9 @@ use millstream_runtime::Publish;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
-use tokio::net::UnixStream;
 use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore, mpsc, watch};
 
 /// Bytes of a channel that may be sent and not yet read. A larger message travels alone.
@@ -138,13 +138,11 @@ impl Link {
         state.failure.get_or_insert(error);
     }
 
-    /// Moves frames until the socket closes. `accept` gets the calls of the other side.
-    pub(crate) async fn run(
-        &self,
-        mut socket: UnixStream,
-        accept: impl Fn(String, Message, Channel),
-    ) {
-        let (reader, writer) = socket.split();
+    /// Moves frames until the socket closes or fails. `accept` gets the calls of the other side.
+    pub(crate) async fn run(&self, socket: UnixStream, accept: impl Fn(String, Message, Channel)) {
+        let Ok((reader, writer)) = super::socket::split(socket) else {
+            return;
+        };
         tokio::select! {
             _ = self.read(BufReader::with_capacity(BUFFER_BYTES, reader), accept) => {}
             _ = self.write(BufWriter::with_capacity(BUFFER_BYTES, writer)) => {}
@@ -320,6 +318,11 @@ impl Channel {
     pub(crate) fn failed(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut failure = self.failure.clone();
         async move { drop(failure.wait_for(Option::is_some).await) }
+    }
+
+    /// Returns when either side has closed the channel.
+    pub(crate) async fn closed(&self) {
+        drop(self.failure.clone().changed().await);
     }
 
     pub(crate) fn closed_error(&self) -> Error {

@@ -7,10 +7,8 @@ use super::protocol::{Lookup, Read};
 use crate::both::view::health::OnPartial;
 use crate::{InsertTarget, Request, Right, Session, is_sql_table, staging_topic};
 use bytes::Bytes;
-use datafusion::sql::sqlparser::tokenizer::Token;
 use futures::FutureExt;
 use millstream_schema::{key_subject, value_subject};
-use millstream_sql_dialect::{identifier, tokens};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -104,6 +102,7 @@ fn offsets(session: &Session, names: &[String]) -> Vec<Bytes> {
         let question = Message::new(&Read::WholeBounds(partitions));
         parts.extend([question.json, Message::new(&bounds).json]);
     }
+    let mut of_tables = Vec::new();
     for topic in named {
         if session.engine.materialized.running(&topic.name).is_some() {
             let context = session.context();
@@ -115,8 +114,16 @@ fn offsets(session: &Session, names: &[String]) -> Vec<Bytes> {
                 if let Some(Ok(bounds)) = topics.bounds(partition).now_or_never() {
                     let question = Message::new(&Read::Bounds(partition));
                     parts.extend([question.json, Message::new(&bounds).json]);
+                    of_tables.push(partition);
                 }
             }
+        }
+    }
+    // The search for whole commits needs these after all bounds.
+    for partition in of_tables.iter().filter(|_| of_tables.len() > 1) {
+        if let Some(Ok(end)) = topics.log_end(*partition).now_or_never() {
+            let question = Message::new(&Read::LogEnd(*partition));
+            parts.extend([question.json, Message::new(&end).json]);
         }
     }
     parts
@@ -163,14 +170,29 @@ fn of_columns(session: &Session, name: String) -> Vec<Lookup> {
     lookups
 }
 
+/// Guesses the names in a text. A wrong one costs a needless answer, and a missing one a call.
 fn names(sql: &str) -> BTreeSet<String> {
-    let found = (sql.len() <= TEXT_BYTES_MAX).then(|| tokens(sql).ok());
-    let found = found.flatten().unwrap_or_default().into_iter();
-    let words = found.filter_map(|one| match one.token {
-        Token::Word(word) => Some(identifier(&word.value, word.quote_style.is_some())),
-        _ => None,
-    });
-    words.collect()
+    let mut names = BTreeSet::new();
+    if sql.len() > TEXT_BYTES_MAX {
+        return names;
+    }
+    let mut is_quoted = false;
+    let mut path = String::new();
+    for character in sql.chars().chain([' ']) {
+        match character {
+            '"' => is_quoted = !is_quoted,
+            _ if is_quoted => path.push(character),
+            '_' | '.' | 'a'..='z' | 'A'..='Z' | '0'..='9' => {
+                path.push(character.to_ascii_lowercase());
+            }
+            _ if path.is_empty() => {}
+            _ => {
+                names.extend(path.split_once('.').map(|(_, name)| name.to_owned()));
+                names.insert(std::mem::take(&mut path));
+            }
+        }
+    }
+    names
 }
 
 fn of_table(session: &Session, name: String, has_schemas: bool) -> Vec<Lookup> {

@@ -7,13 +7,12 @@ use super::message::{Message, malformed};
 use super::prefetch::expected_answers;
 use crate::both::index::request::Request as IndexRequest;
 use crate::both::key_lookup::plan::LookupPlan;
-use crate::both::key_lookup::{
-    Definition, KeyLookup, PlannedLookup, StatementKey, with_parameters,
-};
+use crate::both::key_lookup::{KeyLookup, PlannedLookup, StatementKey, with_parameters};
 use crate::both::query::Context;
 use crate::both::session::Goal;
 use crate::both::session::show::lists_queries;
 use crate::node::pool::{Demand, Worker, Workers};
+use crate::worker::kept::short_run;
 use crate::worker::proxy::Proxy;
 use crate::worker::serve::try_reset;
 use crate::{Engine, Error, LeftOut, Request, Session, SqlFunction, Stats, StreamKind};
@@ -33,6 +32,9 @@ use std::time::Duration;
 
 /// A query that returns no rows for this long reports its statistics.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A larger request has no kept plan, and is not read twice.
+const SHORT_BYTES_MAX: usize = 16 << 10;
 
 /// A call with one answer.
 #[derive(Serialize, Deserialize)]
@@ -55,7 +57,9 @@ struct Planned {
     frontend: Option<Value>,
     readable: BTreeSet<String>,
     warnings: Vec<String>,
-    lookup: Option<(LookupPlan, Definition)>,
+    lookup: Option<LookupPlan>,
+    /// Set if no answer follows, and the first part has all rows.
+    end: Option<Progress>,
 }
 
 /// Further answers. Each can have a batch as its part.
@@ -91,6 +95,9 @@ struct RemoteRows {
 /// One run of a query that has been planned.
 struct Run {
     schema: SchemaRef,
+    /// The rows that came with the first answer, and the report after them.
+    rows: Option<RecordBatch>,
+    end: Option<Progress>,
     channel: Channel,
     worker: Worker,
 }
@@ -133,26 +140,11 @@ impl Workers {
     ) -> Result<SendableRecordBatchStream, Error> {
         let general = with_parameters(&request);
         let key = StatementKey::of(general.as_ref().unwrap_or(&request));
-        match key
-            .as_ref()
-            .map(|key| self.lookups.get(key, &session, &context))
-        {
+        match key.as_ref().map(|key| self.lookups.get(key, &session)) {
             Some(Some(lookup)) => {
                 let request = general.unwrap_or_else(|| request.clone());
-                let goal = goal.clone();
-                let owned = context.clone();
-                let run = Box::pin(async move { lookup.run(&request, &goal, &owned).await });
-                let result = tokio::select! {
-                    biased;
-                    result = session.engine.runtime().compute.run(run) => result,
-                    stalled = context.waiter.stalled() => {
-                        stand_aside(&session.engine, &context, stalled).await?;
-                        Ok(Ok(None))
-                    }
-                };
-                if let Some(row) = result.map_err(|error| Error::Aborted {
-                    reason: error.to_string(),
-                })?? {
+                let run = (lookup, request, goal.clone());
+                if let Some(row) = look_up(run, &session, &context).await? {
                     let schema = row.schema();
                     let rows = stream::iter((row.num_rows() > 0).then_some(Ok(row)));
                     return Ok(Box::pin(RecordBatchStreamAdapter::new(schema, rows)));
@@ -205,8 +197,11 @@ impl RemoteQuery {
             let answer = channel.next().await;
             match answer {
                 Ok(answer) => {
+                    let (rows, end) = self.accept_plan(answer, version).await?;
                     return Ok(Run {
-                        schema: self.accept_plan(answer).await?,
+                        schema: rows.schema(),
+                        rows: (rows.num_rows() > 0).then_some(rows),
+                        end,
                         channel,
                         worker,
                     });
@@ -216,8 +211,12 @@ impl RemoteQuery {
         }
     }
 
-    /// Takes over the results of planning, and returns the columns.
-    async fn accept_plan(&self, answer: Message) -> Result<SchemaRef, Error> {
+    /// Takes over the results of planning, and returns the first rows with [`Planned::end`].
+    async fn accept_plan(
+        &self,
+        answer: Message,
+        version: Option<u64>,
+    ) -> Result<(RecordBatch, Option<Progress>), Error> {
         let Self {
             session,
             context,
@@ -232,21 +231,20 @@ impl RemoteQuery {
         *context.log.readable.lock() = planned.readable;
         context.log.require_readable()?;
         context.counters.warn(planned.warnings);
-        let schema = batch::decode(&answer.part(0)?)?.schema();
-        if let Some(((plan, definition), key)) = planned.lookup.zip(self.key.clone()) {
+        let rows = batch::decode(&answer.part(0)?)?;
+        if let (Some(plan), Some(key), Some(version)) = (planned.lookup, &self.key, version) {
             let parameter_types = batch::decode(&answer.part(1)?)?.schema();
             let lookup = PlannedLookup {
                 plan,
-                definition,
                 parameter_types,
             };
             let lookup =
-                KeyLookup::new(lookup, schema.clone(), planned.frontend, session.context());
+                KeyLookup::new((lookup, version), rows.schema(), planned.frontend, session);
             if let Some(lookup) = lookup.await {
-                self.workers.lookups.keep(key, lookup);
+                self.workers.lookups.keep(key.clone(), lookup);
             }
         }
-        Ok(schema)
+        Ok((rows, planned.end))
     }
 
     /// Starts the query again if `error` has stopped it to make room for others.
@@ -283,6 +281,11 @@ impl RemoteQuery {
 impl RemoteRows {
     async fn next(mut self) -> Result<Option<(RecordBatch, Self)>, DataFusionError> {
         loop {
+            if let Some(end) = &mut self.run.end {
+                end.report(&self.query.context);
+                self.run.worker.is_reset = end.is_reset;
+                return Ok(self.run.rows.take().map(|rows| (rows, self)));
+            }
             let received = tokio::select! {
                 biased;
                 received = self.run.channel.next() => received,
@@ -299,10 +302,8 @@ impl RemoteRows {
                     continue;
                 }
             };
-            let progress: Progress = message.head()?;
-            let counters = &self.query.context.counters;
-            counters.set(progress.stats, &progress.left_out);
-            counters.notices.lock().extend(progress.notices);
+            let mut progress: Progress = message.head()?;
+            progress.report(&self.query.context);
             if let Some(part) = message.parts.first() {
                 let rows = batch::decode(part)?;
                 if !self.has_rows && rows.num_rows() > 0 {
@@ -316,6 +317,32 @@ impl RemoteRows {
                 return Ok(None);
             }
         }
+    }
+}
+
+/// Returns the result of a kept lookup, or `None` if a worker must run the statement.
+async fn look_up(
+    (lookup, request, goal): (Arc<KeyLookup>, Request, Goal),
+    session: &Session,
+    context: &Arc<Context>,
+) -> Result<Option<RecordBatch>, Error> {
+    let owned = (lookup.clone(), context.clone());
+    let run = Box::pin(async move { owned.0.run(&request, &goal, &owned.1).await });
+    // On the I/O threads, the lookups of many clients would use fewer cores.
+    let result = tokio::select! {
+        biased;
+        result = session.engine.runtime().compute.run(run) => result,
+        stalled = context.waiter.stalled() => {
+            stand_aside(&session.engine, context, stalled).await?;
+            return Ok(None);
+        }
+    };
+    match result.map_err(|error| Error::Aborted {
+        reason: error.to_string(),
+    })? {
+        // The replacement of a view can delete its topic under a query.
+        Err(_) if !lookup.is_current(session) => Ok(None),
+        row => row,
     }
 }
 
@@ -369,11 +396,27 @@ pub(crate) async fn serve_call(
     channel.send(answer).await
 }
 
-pub(crate) async fn serve_query(
-    session: &Session,
-    message: Message,
-    channel: &Channel,
-) -> Result<(), Error> {
+/// Returns the only answer to a query if it has a [short run](short_run).
+pub(crate) async fn short_answer(session: &Session, message: &Message) -> Option<Message> {
+    if message.json.len() > SHORT_BYTES_MAX {
+        return None;
+    }
+    let (proxy, request, goal) = begin_query(session, message.clone()).ok()?;
+    if !matches!(goal, Goal::Rows | Goal::RowsAndLookup) {
+        return None;
+    }
+    let calls_before = proxy.link.calls();
+    let (rows, context) = short_run::run(session, &request).await?;
+    let rows = batch::encode(&rows).ok()?;
+    let planned = Planned {
+        end: Some(Progress::of(&context, proxy, calls_before, true)),
+        ..Planned::of(&request, Some(&context))
+    };
+    Some(Message::new(&planned).with([rows]))
+}
+
+/// Reads the message that starts a query, and gives the proxy the answers in it.
+fn begin_query(session: &Session, message: Message) -> Result<(&Proxy, Request, Goal), Error> {
     let proxy = session
         .engine
         .proxy()
@@ -387,6 +430,15 @@ pub(crate) async fn serve_query(
         .map(proxy.load_frontend)
         .transpose()
         .map_err(malformed)?;
+    Ok((proxy, request, goal))
+}
+
+pub(crate) async fn serve_query(
+    session: &Session,
+    message: Message,
+    channel: &Channel,
+) -> Result<(), Error> {
+    let (proxy, request, goal) = begin_query(session, message)?;
     let mut served = ServedQuery {
         session,
         proxy,
@@ -441,16 +493,7 @@ impl ServedQuery<'_> {
                 () = session.engine.runtime().clock.sleep(PROGRESS_INTERVAL) => (None, false),
             };
             self.has_rows |= rows.is_some();
-            let progress = Progress {
-                stats: Stats {
-                    node_calls: self.proxy.link.calls() - self.calls_before,
-                    ..context.counters.stats()
-                },
-                left_out: context.counters.left_out(),
-                notices: query.watch_notices()(),
-                is_last,
-                is_reset: is_last && try_reset(self.proxy),
-            };
+            let progress = Progress::of(&context, self.proxy, self.calls_before, is_last);
             self.channel
                 .send(Message::new(&progress).with(rows))
                 .await?;
@@ -480,15 +523,47 @@ impl ServedQuery<'_> {
         let lookup = context.and_then(|one| one.lookup.lock().take());
         let types = lookup.as_ref().map(|one| one.parameter_types.clone());
         let planned = Planned {
-            lookup: lookup.map(|one| (one.plan, one.definition)),
-            frontend: self.request.frontend.as_ref().map(|one| one.findings()),
-            readable: context.map_or_else(BTreeSet::new, |one| one.log.readable.lock().clone()),
-            warnings: context.map_or_else(Vec::new, |one| one.counters.warnings()),
+            lookup: lookup.map(|one| one.plan),
+            ..Planned::of(&self.request, context)
         };
         let encode = |schema| batch::encode(&RecordBatch::new_empty(schema));
         let message = Message::new(&planned).with([encode(schema)?]);
         self.channel
             .send(message.with(types.map(encode).transpose()?))
             .await
+    }
+}
+
+impl Planned {
+    fn of(request: &Request, context: Option<&Context>) -> Self {
+        Self {
+            frontend: request.frontend.as_ref().map(|one| one.findings()),
+            readable: context.map_or_else(BTreeSet::new, |one| one.log.readable.lock().clone()),
+            warnings: context.map_or_else(Vec::new, |one| one.counters.warnings()),
+            lookup: None,
+            end: None,
+        }
+    }
+}
+
+impl Progress {
+    /// Moves the figures and notices to the query in the node.
+    fn report(&mut self, context: &Context) {
+        context.counters.set(self.stats, &self.left_out);
+        context.counters.notices.lock().append(&mut self.notices);
+    }
+
+    /// Takes the new notices. The last report also resets the worker if it can.
+    fn of(context: &Context, proxy: &Proxy, calls_before: u64, is_last: bool) -> Self {
+        Self {
+            stats: Stats {
+                node_calls: proxy.link.calls() - calls_before,
+                ..context.counters.stats()
+            },
+            left_out: context.counters.left_out(),
+            notices: std::mem::take(&mut context.counters.notices.lock()),
+            is_last,
+            is_reset: is_last && try_reset(proxy),
+        }
     }
 }

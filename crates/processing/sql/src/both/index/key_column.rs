@@ -5,7 +5,7 @@ use crate::Error;
 use arrow::array::{ArrayRef, AsArray, StringArray};
 use arrow::compute::{SortOptions, cast};
 use arrow::datatypes::{DataType, Float64Type, Schema};
-use arrow::row::{RowConverter, SortField};
+use arrow::row::{RowConverter, Rows, SortField};
 use datafusion::physical_expr::expressions::{CastExpr, Column};
 use datafusion::physical_expr::{PhysicalExprRef, ScalarFunctionExpr};
 use millstream_schema::Comparison;
@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// First byte of each encoded value. It leaves room for a bound above all values.
-const VALUE_TAG: u8 = 0;
+pub(crate) const VALUE_TAG: u8 = 0;
 
 #[derive(Debug, Clone)]
 pub(crate) struct KeyColumn {
@@ -78,8 +78,8 @@ impl KeyColumn {
         column.is_some_and(|column| is_column(column, &self.name, schema))
     }
 
-    /// Encodes the values of rows.
-    pub(crate) fn encode(&self, values: &ArrayRef) -> Result<Vec<Vec<u8>>, Error> {
+    /// Encodes the values of rows. Each still needs [`VALUE_TAG`] before it.
+    pub(crate) fn encode(&self, values: &ArrayRef) -> Result<Rows, Error> {
         let Some((_, key)) = self.comparison.and_then(key_function) else {
             return self.sortable(values.clone());
         };
@@ -127,11 +127,13 @@ impl KeyColumn {
         }
         let is_exact = !self.is_float()
             && cast(&stored, values.data_type()).is_ok_and(|back| *back == **values);
-        Some((self.sortable(stored).ok()?, is_exact))
+        let rows = self.sortable(stored).ok()?;
+        let tagged = rows.iter().map(|row| [&[VALUE_TAG], row.data()].concat());
+        Some((tagged.collect(), is_exact))
     }
 
     /// Uses Arrow's row format, in which no value is the start of another.
-    fn sortable(&self, mut values: ArrayRef) -> Result<Vec<Vec<u8>>, Error> {
+    fn sortable(&self, mut values: ArrayRef) -> Result<Rows, Error> {
         if self.is_float() {
             // SQL has one zero and one NaN.
             let single = |it: f64| if it.is_nan() { f64::NAN } else { it + 0.0 };
@@ -142,9 +144,7 @@ impl KeyColumn {
         let options = SortOptions::new(self.is_descending, self.is_descending);
         let field = SortField::new_with_options(values.data_type().clone(), options);
         let rows = RowConverter::new(vec![field]).and_then(|one| one.convert_columns(&[values]));
-        let rows = rows.map_err(internal)?;
-        let tagged = rows.iter().map(|row| [&[VALUE_TAG], row.data()].concat());
-        Ok(tagged.collect())
+        rows.map_err(internal)
     }
 }
 

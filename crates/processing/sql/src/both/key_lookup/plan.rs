@@ -23,7 +23,6 @@ pub(crate) enum Operand {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct LookupPlan {
-    pub(crate) topic: String,
     /// Name in the catalog.
     pub(crate) table: String,
     /// Position in the table of each column of the result.
@@ -51,7 +50,6 @@ impl LookupPlan {
                 let table = indexed(source_as_provider(&scan.source).ok()?.as_ref())?;
                 let is_plain = !table.layout.has_added_value();
                 return (is_plain && !table.columns.is_empty()).then(|| Self {
-                    topic: table.topic.name.clone(),
                     table: scan.table_name.table().to_owned(),
                     columns: (0..plan.schema().fields().len()).collect(),
                     key: table.columns.iter().map(|one| (one.index, None)).collect(),

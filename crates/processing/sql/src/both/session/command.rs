@@ -17,6 +17,9 @@ use millstream_sql_dialect::{
 use millstream_types::{PRIMARY_KEY, SQL_TABLE, primary_key_option};
 use std::collections::BTreeMap;
 
+/// A statement of this size is within all limits of its text.
+const SHORT_BYTES_MAX: usize = 4 << 10;
+
 /// A statement by its effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
@@ -150,6 +153,9 @@ impl Command {
     /// # Errors
     /// The statement is too large or malformed.
     pub fn parse(sql: &str) -> Result<Self, Error> {
+        if is_short_select(sql) {
+            return Ok(Self::Query);
+        }
         let words = &mut Words::new(sql)?;
         if let Some(returning) = Returning::parse(words)? {
             Ok(Self::Write(Write::Returning(Box::new(returning))))
@@ -213,6 +219,15 @@ impl Command {
             })
         }
     }
+}
+
+/// Recognizes most queries without their tokens, because each layer classifies its statement again.
+fn is_short_select(sql: &str) -> bool {
+    let text = sql.trim_ascii_start().as_bytes();
+    text.len() <= SHORT_BYTES_MAX
+        && matches!(text.split_at_checked(6), Some((verb, [next, ..]))
+            if verb.eq_ignore_ascii_case(b"select") && next.is_ascii_whitespace())
+        && !text.windows(4).any(|it| it.eq_ignore_ascii_case(b"into"))
 }
 
 fn insert(words: &mut Words<'_>) -> Result<Write, Error> {

@@ -40,14 +40,14 @@ impl<'a> Words<'a> {
     }
 
     fn has_at(&self, index: usize, phrase: &str) -> bool {
-        let mut rest = self
-            .tokens
-            .iter()
-            .skip(index)
-            .map(|positioned| positioned.token.to_string());
+        let mut rest = self.tokens.iter().skip(index);
         phrase.split(' ').all(|word| {
-            rest.next()
-                .is_some_and(|token| token.eq_ignore_ascii_case(word))
+            rest.next().is_some_and(|next| match &next.token {
+                Token::Word(own) => {
+                    own.quote_style.is_none() && own.value.eq_ignore_ascii_case(word)
+                }
+                other => other.to_string().eq_ignore_ascii_case(word),
+            })
         })
     }
 

@@ -18,6 +18,7 @@ use millstream_task::{Copies, TopicCopy, Topics};
 use millstream_types::{Offset, TopicId};
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, Semaphore, oneshot};
@@ -29,6 +30,10 @@ const CLOSED_TIME_MAX: Duration = Duration::from_secs(48 * 3600);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// A query scans a table to which its transaction has written more records.
 const UNCOMMITTED_RECORDS_MAX: usize = 50_000;
+/// Most reads of files find them in memory, and take less time than a change of thread. After one that
+/// has held up its I/O thread for this long, this many reads of the index use the compute threads.
+const QUICK_READ_TIME_MAX: Duration = Duration::from_millis(2);
+const SLOW_READS: u32 = 256;
 
 type Transaction = Option<Arc<dyn Uncommitted>>;
 /// A topic, and the purpose of one of its indexes.
@@ -54,6 +59,8 @@ struct CachedIndex {
     used_at: Duration,
     memory: Arc<IndexLease>,
     progress: Arc<Mutex<Progress>>,
+    /// Number of its next reads that use the compute threads; see [`SLOW_READS`].
+    slow_reads: Arc<AtomicU32>,
     /// A query or a reader of files holds a clone, which keeps the index in the cache.
     index: Arc<RwLock<Index>>,
 }
@@ -183,7 +190,11 @@ impl Indexes {
             let read = async {
                 let bytes_read = updated?;
                 let mut pages = self
-                    .pages(&index, request.clone(), transaction.clone())
+                    .pages(
+                        (&index, &cached.slow_reads),
+                        request.clone(),
+                        transaction.clone(),
+                    )
                     .await?;
                 pages
                     .iter_mut()
@@ -228,14 +239,16 @@ impl Indexes {
     /// in memory while a reader has them. The other pages are read as the query takes them.
     async fn pages(
         &self,
-        index: &OwnedRwLockReadGuard<Index>,
+        (index, slow_reads): (&OwnedRwLockReadGuard<Index>, &AtomicU32),
         request: Arc<Request>,
         transaction: Transaction,
     ) -> Result<Option<Pages>, Error> {
         let Some(mut visible) = index.visible(&request).await? else {
             return Ok(None);
         };
-        let is_quick = !index.is_on_disk() && request.tails.is_empty();
+        let slow_reads_left = slow_reads.load(Ordering::Relaxed);
+        slow_reads.store(slow_reads_left.saturating_sub(1), Ordering::Relaxed);
+        let is_quick = request.tails.is_empty() && (slow_reads_left == 0 || !index.is_on_disk());
         let uncommitted = transaction.zip(index.converter.clone());
         let topics = self.topics.clone();
         let open = async move {
@@ -252,7 +265,12 @@ impl Indexes {
         };
         let compute = self.runtime.compute.clone();
         let (first, reader) = if is_quick {
-            open.await?
+            let deadline = self.runtime.clock.elapsed() + QUICK_READ_TIME_MAX;
+            let opened = open.await;
+            if self.runtime.clock.elapsed() > deadline {
+                slow_reads.store(SLOW_READS, Ordering::Relaxed);
+            }
+            opened?
         } else {
             compute.run(open).await.map_err(internal)??
         };
@@ -307,6 +325,7 @@ impl Indexes {
             used_at,
             memory: self.new_lease(topic, id.clone()),
             progress: Arc::default(),
+            slow_reads: Arc::default(),
             index: Arc::default(),
         });
         cached.used_at = used_at;

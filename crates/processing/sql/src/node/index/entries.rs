@@ -11,7 +11,7 @@
 use crate::Error;
 use crate::both::calls::message::{put, take};
 use crate::both::index::internal;
-use crate::both::index::key_column::KeyColumn;
+use crate::both::index::key_column::{KeyColumn, VALUE_TAG};
 use crate::both::view::spec::PinnedSchemas;
 use arrow::array::AsArray;
 use bytes::{Buf, BufMut};
@@ -28,8 +28,10 @@ use std::sync::Arc;
 pub(crate) const ROW: &[u8] = b"r";
 pub(crate) const HEAD: &[u8] = b"h";
 pub(crate) const BAD: &[u8] = b"b";
-const SUMMARY: &[u8] = b"s";
+pub(crate) const SUMMARY: &[u8] = b"s";
 pub(crate) const VERSION: &[u8] = b"v";
+/// Capacity with which the parts of an entry begin, so that few must grow.
+const PART_BYTES: usize = 120;
 
 /// Everything besides the records on which the entries depend.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,7 +96,7 @@ struct Change<'a> {
     at: usize,
     identity: &'a [u8],
     /// The key of its row without the identity; `None` if it does not fit the schema.
-    prefix: Option<Vec<u8>>,
+    prefix: Option<&'a [u8]>,
 }
 
 impl Converter {
@@ -152,7 +154,8 @@ impl Converter {
     ) -> Result<(), Error> {
         let identities = self.identities(records)?;
         let mut summary = Summary::of(entries)?;
-        let all = identities.iter().zip(self.prefixes(records)?).enumerate();
+        let prefixes = self.prefixes(records)?;
+        let all = identities.iter().zip(prefixes.iter()).enumerate();
         for (at, (identity, prefix)) in all.take_while(|(at, _)| records.offsets[*at] < end) {
             let Some(identity) = identity else { continue };
             let change = Change {
@@ -205,13 +208,10 @@ impl Converter {
                 new: None,
             });
         }
-        let mut head = Vec::new();
+        let mut head = Vec::with_capacity(PART_BYTES);
         head.put_i64(records.offsets[at]);
         head.put_i64(records.timestamps[at]);
-        let prefix = change
-            .prefix
-            .as_deref()
-            .filter(|_| records.values.get(at).is_some());
+        let prefix = change.prefix.filter(|_| records.values.get(at).is_some());
         if let Some(prefix) = prefix {
             let key = [prefix, identity].concat().into();
             edits.push(Edit {
@@ -244,7 +244,7 @@ impl Converter {
     }
 
     /// Returns [`Change::prefix`] for each record.
-    fn prefixes(&self, records: &Columns) -> Result<Vec<Option<Vec<u8>>>, Error> {
+    fn prefixes(&self, records: &Columns) -> Result<BinaryColumn, Error> {
         let columns = Vec::from_iter(self.shape.columns.iter().map(|(index, _)| *index));
         let builder = RowBuilder::new(&self.layout, &columns, self.schemas.clone());
         // A row with a misfit in a key column has no place, where a lookup would find it.
@@ -254,17 +254,29 @@ impl Converter {
             builder.with_whole_keys(self.layout.meaning)
         };
         let rows = builder.build(records, 0)?;
-        let mut prefixes = vec![Some(ROW.to_vec()); records.len()];
-        for bad in &rows.bad {
-            prefixes[bad.index as usize] = None;
-        }
+        let mut encoded = Vec::new();
         for (&(index, is_descending), values) in self.shape.columns.iter().zip(rows.batch.columns())
         {
             let column = KeyColumn::of(&self.layout, index, is_descending)
                 .ok_or_else(|| internal("a key column has no order"))?;
-            for (prefix, value) in prefixes.iter_mut().flatten().zip(column.encode(values)?) {
-                prefix.extend_from_slice(&value);
+            encoded.push(column.encode(values)?);
+        }
+        let mut bad = rows.bad.iter().map(|it| it.index as usize).peekable();
+        let mut prefixes = BinaryColumn::new();
+        let mut prefix = ROW.to_vec();
+        let mut row = 0;
+        for at in 0..records.len() {
+            if bad.next_if_eq(&at).is_some() {
+                prefixes.push(None);
+                continue;
             }
+            prefix.truncate(ROW.len());
+            for values in &encoded {
+                prefix.push(VALUE_TAG);
+                prefix.extend_from_slice(values.row(row).data());
+            }
+            prefixes.push(Some(&prefix));
+            row += 1;
         }
         Ok(prefixes)
     }
@@ -334,7 +346,8 @@ impl Change<'_> {
             identity,
             ..
         } = *self;
-        let mut out = Vec::new();
+        let value = records.values.get(at);
+        let mut out = Vec::with_capacity(PART_BYTES + value.map_or(0, <[u8]>::len));
         out.put_u32(identity.len() as u32);
         out.put_i64(records.offsets[at]);
         out.put_i64(records.timestamps[at]);
@@ -342,7 +355,7 @@ impl Change<'_> {
             &mut out,
             records.keys.get(at).filter(|key| *key != identity),
         );
-        put(&mut out, records.values.get(at));
+        put(&mut out, value);
         for (name, value) in records.headers.get(at) {
             put(&mut out, Some(name.as_bytes()));
             put(&mut out, value);

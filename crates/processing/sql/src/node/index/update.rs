@@ -2,7 +2,7 @@
 //! copies on disk.
 
 use super::cache::Indexes;
-use super::entries::{Converter, ROW, VERSION};
+use super::entries::{Converter, ROW, SUMMARY, VERSION};
 use super::progress::Progress;
 use super::reader::Visible;
 use super::undo::UndoLog;
@@ -10,7 +10,7 @@ use crate::Error;
 use crate::both::index::request::Request;
 use crate::both::limits::state_bytes_on;
 use crate::both::log::decode;
-use millstream_local_copy::LocalCopy;
+use millstream_local_copy::{Bytes, LocalCopy, Snapshot};
 use millstream_task::{Bounds, Copies, PartitionCopy, TopicCopy, TopicSource, TopicView};
 use millstream_types::{ErrorKind, Offset};
 use parking_lot::Mutex;
@@ -44,6 +44,8 @@ pub(crate) struct Index {
     /// Offsets of each partition that must be applied before the next read. They end at a commit,
     /// so the next update completes a transaction that a failed one applied only in part.
     bounds: Vec<Bounds>,
+    /// The entry [`SUMMARY`] of each partition after the last update, which every read needs.
+    summaries: Vec<Option<Bytes>>,
     /// Time of the last update, unless it or a read has failed.
     pub(crate) updated_at: Option<Duration>,
     /// The limit that the rows last exceeded without a disk, and the end of the pause after that.
@@ -131,17 +133,34 @@ impl Index {
         let mut overlays = overlays.unwrap_or_default().into_iter();
         let mut visible = Vec::new();
         for (at, partition) in request.topic.topic_partitions().enumerate() {
+            let mut overlay = overlays.next().unwrap_or_default();
+            (overlay.entry(SUMMARY.into())).or_insert_with(|| self.summaries[at].clone());
             visible.push(Visible {
                 partition,
                 end: bounds[at].high_watermark,
-                overlay: overlays.next().unwrap_or_default(),
-                snapshot: match &self.rows {
-                    Rows::Memory(rows) => rows.partitions[at].snapshot(),
-                    Rows::Disk(copy) => copy.partitions[at].snapshot().await?,
-                },
+                overlay,
+                snapshot: self.snapshot(at).await?,
             });
         }
         Ok(Some(visible))
+    }
+
+    async fn snapshot(&self, partition: usize) -> Result<Snapshot, Error> {
+        Ok(match &self.rows {
+            Rows::Memory(rows) => rows.partitions[partition].snapshot(),
+            Rows::Disk(copy) => copy.partitions[partition].snapshot().await?,
+        })
+    }
+
+    async fn read_summaries(&mut self) -> Result<(), Error> {
+        self.summaries.clear();
+        for partition in 0..self.bounds.len() {
+            let summary = self.snapshot(partition).await?.get(SUMMARY);
+            let summary = summary.map_err(millstream_task::Error::from)?;
+            // A value from the files would keep its whole block in memory.
+            self.summaries.push(summary.as_deref().map(Bytes::from));
+        }
+        Ok(())
     }
 
     pub(crate) async fn close(&mut self) {
@@ -181,6 +200,7 @@ impl Update {
                 self.move_bounds(index, &self.present_bounds().await?);
             }
             if index.bounds == applied {
+                index.read_summaries().await?;
                 let ends = applied.iter().map(|one| one.high_watermark.0);
                 self.progress.lock().reached = ends.sum();
                 index.updated_at = Some(started);

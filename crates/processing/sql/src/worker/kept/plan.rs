@@ -32,6 +32,7 @@ use futures::stream::BoxStream;
 use millstream_sql_dialect::slots::Formulas;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use tokio::sync::Mutex;
 
 pub(crate) struct KeptPlan {
@@ -45,6 +46,8 @@ pub(crate) struct KeptPlan {
     /// The columns of the fresh plan, which knows more about their nulls.
     pub(crate) schema: SchemaRef,
     terms: Terms,
+    /// Number of its next runs that are not tried as [short ones](super::short_run).
+    pub(super) skipped_short_runs: AtomicU32,
 }
 
 #[derive(Debug)]
@@ -101,6 +104,7 @@ impl KeptPlan {
             task: task_context(&state),
             schema,
             terms,
+            skipped_short_runs: AtomicU32::new(0),
         })
     }
 

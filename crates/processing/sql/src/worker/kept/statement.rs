@@ -74,6 +74,13 @@ impl Shape {
             // Its value is a literal of another kind.
             _ if it.sql_type.as_deref() == Some("bytea") => None,
             Json::Number(number) => slot_number(&number.to_string()),
+            // This saves each run the cast of a text.
+            Json::String(text)
+                if let Some("smallint" | "integer" | "bigint") = it.sql_type.as_deref()
+                    && let Ok(number) = text.parse::<i64>() =>
+            {
+                Some(number.into())
+            }
             Json::String(text) => Some(ScalarValue::Utf8(Some(text.clone()))),
             _ => None,
         });
