@@ -15,6 +15,7 @@ mod local_reads;
 mod moves;
 mod newcomer;
 mod owners;
+mod paused_reader;
 mod pipeline;
 mod racks;
 mod reboot;

@@ -21,6 +21,7 @@ use millstream_sql::{
     Command, DropTable, Engine, EngineConfig, Error, Limits, Outcome, Request, Rows, Session,
     StreamKind, drops_view,
 };
+use millstream_types::ErrorKind;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -316,6 +317,24 @@ impl Statements {
         Ok(created.await?)
     }
 
+    /// Checks that this node knows who leads each partition. A client can also read from a node without a
+    /// majority, and gets the returned warning.
+    pub(crate) async fn require_current(
+        &self,
+        destination: Destination,
+    ) -> Result<Option<String>, Error> {
+        if self.other_nodes().is_confirmed().await {
+            return Ok(None);
+        }
+        match self.streams.topics.staleness_warning() {
+            Some(warning) if destination == Destination::Client => Ok(Some(warning)),
+            _ => Err(Error::Service {
+                kind: ErrorKind::Unavailable,
+                message: "no majority of the cluster has confirmed that this node is up to date, so the statement has not run; use another node, and see `millstream cluster status`".to_owned(),
+            }),
+        }
+    }
+
     /// Starts `query`, which is the statement of the request or its last part.
     pub(crate) async fn rows(
         &self,
@@ -325,6 +344,8 @@ impl Statements {
         destination: Destination,
     ) -> Result<Rows, Error> {
         let mut measurement = self.query_metrics.start();
+        let staleness = self.require_current(destination).await;
+        let staleness = staleness.map_err(|error| measurement.fail(error))?;
         let running_query =
             self.queries
                 .add(&client.caller, &request.sql, self.streams.clock.now());
@@ -335,7 +356,6 @@ impl Statements {
         }));
         let query = planned.await.map_err(|error| measurement.fail(error))?;
         client.warnings.lock().extend(query.warnings());
-        let staleness = self.streams.topics.staleness_warning();
         client.warnings.lock().extend(staleness);
         measurement.set_stats(query.watch_stats());
         let take_notices = query.watch_notices();

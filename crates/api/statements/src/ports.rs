@@ -51,6 +51,9 @@ pub trait LogTables: Send + Sync + 'static {
 pub trait OtherNodes: Send + Sync + 'static {
     /// Waits until this node knows the changes that a client may have made through them.
     async fn catch_up(&self);
+    /// Returns whether a majority has confirmed this node's metadata a moment ago, and waits a few seconds for
+    /// that. Otherwise others can have taken over its partitions, for example during a pause of its process.
+    async fn is_confirmed(&self) -> bool;
     /// Returns their rows of `system.queries`.
     async fn queries(&self) -> Vec<Map<String, Value>>;
     /// Cancels a statement on the node that runs it.

@@ -361,6 +361,7 @@ impl Writing<'_> {
     async fn target(&self, name: &str) -> Result<Target, Error> {
         let statements = self.statements;
         self.client.caller.require(Right::Write(name))?;
+        statements.require_current(Destination::Topic).await?;
         let mut target = statements.target(name, &self.request.pending)?;
         if target.has_key {
             statements

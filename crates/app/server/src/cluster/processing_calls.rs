@@ -9,6 +9,7 @@ use millstream_task::{DeploymentStatus, Error, Host, OwnerRequest};
 use millstream_types::{BrokerId, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -18,6 +19,14 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 const DELETE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time after which a request is answered from the metadata that this node has.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// A confirmation by a majority counts for this long, which is much less than it takes to fence a node.
+#[cfg(feature = "sql")]
+const CONFIRMATION_AGE_MAX: Duration = Duration::from_millis(500);
+/// Time that a statement waits for a confirmation. It allows for the election of a controller.
+#[cfg(feature = "sql")]
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(6);
+#[cfg(feature = "sql")]
+const CONFIRMATION_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The calling side.
 pub struct ProcessingCalls {
@@ -26,6 +35,8 @@ pub struct ProcessingCalls {
     pub links: Arc<Links>,
     /// Start of the last catch-up. Requests that have arrived before it need no other.
     caught_up_at: Mutex<Instant>,
+    /// Set from a confirmation that a statement has awaited in vain until the next catch-up.
+    is_unconfirmed: AtomicBool,
 }
 
 impl ProcessingCalls {
@@ -35,6 +46,7 @@ impl ProcessingCalls {
             deployments,
             links,
             caught_up_at: Mutex::new(Instant::now()),
+            is_unconfirmed: AtomicBool::new(false),
         }
     }
 
@@ -43,16 +55,24 @@ impl ProcessingCalls {
         if !self.quorum.image().is_spread() || !self.quorum.reaches_majority() {
             return;
         }
-        let arrived = Instant::now();
-        let caught_up = async {
-            let mut last = self.caught_up_at.lock().await;
-            let began = Instant::now();
-            if *last < arrived && self.quorum.catch_up().await.is_ok() {
-                *last = began;
-            }
-        };
+        let caught_up = self.catch_up_within(Duration::ZERO);
         let _ = timeout(CATCH_UP_TIMEOUT, caught_up).await;
         self.deployments.refresh();
+    }
+
+    /// Catches up, unless a catch-up has begun at most `age_max` before this call. Returns whether one has succeeded.
+    async fn catch_up_within(&self, age_max: Duration) -> bool {
+        let arrived = Instant::now();
+        let mut last = self.caught_up_at.lock().await;
+        let began = Instant::now();
+        if *last + age_max < arrived {
+            if self.quorum.catch_up().await.is_err() {
+                return false;
+            }
+            *last = began;
+            self.is_unconfirmed.store(false, Ordering::Relaxed);
+        }
+        true
     }
 
     /// Calls another node once.
@@ -94,6 +114,23 @@ impl ProcessingCalls {
 impl millstream_statements::OtherNodes for ProcessingCalls {
     async fn catch_up(&self) {
         Self::catch_up(self).await;
+    }
+
+    async fn is_confirmed(&self) -> bool {
+        if !self.quorum.image().is_spread() {
+            return true;
+        }
+        if self.is_unconfirmed.load(Ordering::Relaxed) && !self.quorum.reaches_majority() {
+            return false;
+        }
+        let confirmed = async {
+            while !self.catch_up_within(CONFIRMATION_AGE_MAX).await {
+                tokio::time::sleep(CONFIRMATION_RETRY_INTERVAL).await;
+            }
+        };
+        let has_failed = timeout(CONFIRMATION_TIMEOUT, confirmed).await.is_err();
+        self.is_unconfirmed.store(has_failed, Ordering::Relaxed);
+        !has_failed
     }
 
     async fn queries(&self) -> Vec<serde_json::Map<String, serde_json::Value>> {
