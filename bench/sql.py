@@ -6,7 +6,7 @@
 Scans and searches read a topic with a schema and one without; DuckDB reads a file with the same JSON lines. Both engines use all cores and
 run in turn; the scans show the medians after one warm-up, with the CPU time of one run on both topics. CPU time and memory include the workers.
 Queries by key read a table `t` of --records rows and a materialized view `v` of it. A table `lines` has two rows for each
-first column of its key, and a table `orders` an index with 50 rows for each customer. Both sides sync their writes.
+first column of its key, and a table `purchases` an index with 50 rows for each customer. Both sides sync their writes.
 Each statement is repeated for --seconds, once prepared and once with new values in its text.
 pgbench is the 32 clients. To compare two binaries quickly: --records 100000 --runs 3 --seconds 1.
 
@@ -59,10 +59,10 @@ BY_KEY = {
     "rows for the first column of a key": "SELECT * FROM lines WHERE id = %(parent)s",
     "sum for the first column of a key": "SELECT sum(amount) FROM lines WHERE id = %(parent)s",
     "view, join of one row": "SELECT v.* FROM t JOIN v ON v.id = t.parent WHERE t.id = %(id)s",
-    "index, newest 20": "SELECT * FROM orders WHERE customer = %(customer)s ORDER BY placed DESC LIMIT 20",
-    "index, count": "SELECT count(*) FROM orders WHERE customer = %(customer)s",
-    "index, range": "SELECT id FROM orders WHERE customer = %(customer)s AND placed > %(id)s",
-    "index, join": "SELECT t.who, orders.id FROM t JOIN orders ON orders.customer = t.id WHERE t.id = %(customer)s",
+    "index, newest 20": "SELECT * FROM purchases WHERE customer = %(customer)s ORDER BY placed DESC LIMIT 20",
+    "index, count": "SELECT count(*) FROM purchases WHERE customer = %(customer)s",
+    "index, range": "SELECT id FROM purchases WHERE customer = %(customer)s AND placed > %(id)s",
+    "index, join": "SELECT t.who, purchases.id FROM t JOIN purchases ON purchases.customer = t.id WHERE t.id = %(customer)s",
 }
 WRITES = {"INSERT of one row": "INSERT INTO t VALUES (%(new)s, 'new', 0)", "UPDATE of one key": "UPDATE t SET who = 'changed' WHERE id = %(id)s"}
 # These run only prepared, and are not part of the mean.
@@ -75,7 +75,7 @@ OTHERS = {
 # The end of a row's name, and pgbench's protocol.
 PROTOCOLS = {"": "prepared", ", values in the text": "simple"}
 CLIENTS, INSERT_ROWS, ORDERS_OF_CUSTOMER = 32, 100_000, 50
-CREATE_INDEX = "CREATE INDEX newest ON orders (customer, placed DESC)"
+CREATE_INDEX = "CREATE INDEX newest ON purchases (customer, placed DESC)"
 TYPED = {"table": "typed", "key": "_key", **{name: name for name in COLUMNS}}
 PLAIN = {"table": "plain", "key": "_key", "who": "_value->>'who'", "kind": "_value->>'kind'", "amount": "(_value->>'amount')::float"}
 
@@ -175,13 +175,13 @@ def measure_by_key(node, database, args):
         connection.execute("CREATE TABLE t (id bigint PRIMARY KEY, who text, parent bigint)")
         connection.execute("CREATE MATERIALIZED VIEW v AS SELECT id, who, parent FROM t")
         connection.execute("CREATE TABLE lines (id bigint, line bigint, amount bigint, PRIMARY KEY (id, line))")
-        connection.execute("CREATE TABLE orders (id bigint PRIMARY KEY, customer bigint, placed bigint)")
+        connection.execute("CREATE TABLE purchases (id bigint PRIMARY KEY, customer bigint, placed bigint)")
         for first in range(0, args.records, INSERT_ROWS):
             last = min(first + INSERT_ROWS, args.records) - 1
             connection.execute(f"INSERT INTO t SELECT i, 'user-' || i, i / 2 FROM generate_series({first}, {last}) AS numbers(i)")
             connection.execute(f"INSERT INTO lines SELECT i / 2, i % 2, i FROM generate_series({first}, {last}) AS numbers(i)")
             customer = f"i * 7919 % {args.records // ORDERS_OF_CUSTOMER}"
-            connection.execute(f"INSERT INTO orders SELECT i, {customer}, i FROM generate_series({first}::bigint, {last}) AS numbers(i)")
+            connection.execute(f"INSERT INTO purchases SELECT i, {customer}, i FROM generate_series({first}::bigint, {last}) AS numbers(i)")
     theirs.execute("REFRESH MATERIALIZED VIEW v; CREATE UNIQUE INDEX ON v (id); ANALYZE")
     node.call("POST", "/v1/wait", {"timeout_ms": 240_000})
     assert ours.execute("SELECT count(*) FROM v").fetchone() == (args.records,), "the view lacks rows"
