@@ -60,7 +60,13 @@ impl Statements {
             None if !create.is_concurrent => self.await_build(table, &index).await,
             unused => unused,
         };
-        Ok(created(format!("index {} created", index.name), warning))
+        let nulls = create.moves_nulls.then(|| {
+            "the index has the default place of nulls, so an ORDER BY with another one sorts its rows".to_owned()
+        });
+        Ok(created(
+            format!("index {} created", index.name),
+            warning.or(nulls),
+        ))
     }
 
     /// Like [`Self::create_index`], for a name that the transaction has dropped.
@@ -108,8 +114,9 @@ impl Statements {
                 }
                 None if if_exists => {}
                 None => {
-                    let reason =
-                        format!("the index {name:?} does not exist; pg_indexes lists the indexes");
+                    let reason = format!(
+                        "the index {name:?} does not exist; pg_indexes lists the indexes, but a primary key goes only with its table"
+                    );
                     return Err(SqlState::UndefinedObject.error(reason));
                 }
             }
@@ -218,6 +225,16 @@ impl Statements {
             let message = format!("topic {} is unchanged", topic.name);
             return Ok(Err(created(message, Some(warning.to_owned()))));
         }
+        if self.is_name_of_table(&client.caller, &index.name) {
+            let reason = format!(
+                "{:?} already exists as a table or its primary key; choose another name for the index",
+                index.name
+            );
+            if create.if_not_exists {
+                return Ok(Err(created(reason.clone(), Some(reason))));
+            }
+            return Err(Error::AlreadyExists { reason });
+        }
         let mut taken = self.stored_indexes(&client.caller);
         taken.retain(|(topic, _)| !pending.0.contains_key(&topic.name));
         taken.extend(
@@ -244,6 +261,15 @@ impl Statements {
             index.name = format!("{chosen}{number}");
         }
         Ok(Ok((topic, index)))
+    }
+
+    fn is_name_of_table(&self, caller: &Caller, name: &str) -> bool {
+        let table = |name: &str| {
+            let topic = self.streams.topics.topic(name);
+            topic.filter(|it| caller.may(Right::Describe(name)) && self.is_of_sql(it))
+        };
+        let of_key = name.strip_suffix("_pkey").and_then(table);
+        table(name).is_some() || of_key.is_some_and(|it| it.is_table())
     }
 
     fn indexed_topic(&self, name: &str, pending: &PendingTables) -> Result<TopicView, Error> {

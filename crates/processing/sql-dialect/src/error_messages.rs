@@ -218,6 +218,11 @@ fn by_words(text: &str) -> Error {
         return SqlState::DivisionByZero
             .error("division by zero; use nullif(x, 0) to get null instead");
     }
+    if text.starts_with("Scalar subquery returned more than one row") {
+        return SqlState::CardinalityViolation.error(
+            "more than one row returned by a subquery used as an expression; use an aggregate, or ORDER BY with LIMIT 1",
+        );
+    }
     if let Some((_, rest)) = text.split_once("While expanding wildcard, column ")
         && let Some((column, _)) = rest.split_once(" must appear")
     {

@@ -47,6 +47,9 @@ db.gives("SELECT indkey, indkey[0], i.indoption[1] FROM pg_index i WHERE NOT ind
 warns("CREATE INDEX IF NOT EXISTS recent ON orders (doc)", "already exists")
 warns(definition, "already exists")
 db.fails("CREATE INDEX recent ON orders (customer)", "42P07", "already exists")
+for name in ["clicks", "orders_pkey"]:
+    db.fails(f"CREATE INDEX {name} ON orders (customer)", "42P07", "already exists")
+    warns(f"CREATE INDEX IF NOT EXISTS {name} ON orders (customer)", "already exists")
 db.run("CREATE INDEX ON orders (customer); CREATE INDEX CONCURRENTLY ON orders (customer DESC)")
 same(names(), ["orders_customer_idx", "orders_customer_idx1", "recent"])
 db.fails("DROP INDEX recent, missing", "42704", "missing")
@@ -59,6 +62,9 @@ for number, (what, words) in enumerate([
     ("orders ((customer + 1), id)", "begins with a column"),
     ("orders USING gin (doc)", "btree"),
     ("orders (_offset)", "cannot sort"),
+    ("orders (doc)", "cannot sort"),
+    ("orders (customer DESC NULLS LAST)", "place of nulls"),
+    ("orders (customer NULLS FIRST)", "place of nulls"),
     ("clicks (page)", "no primary key"),
 ]):
     warns(f"CREATE INDEX unused{number} ON {what}", words)

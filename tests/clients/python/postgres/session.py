@@ -42,7 +42,7 @@ for script, name in [("BEGIN; SET application_name = a; ROLLBACK", "report"), ("
 db.fails("SET TIME ZONE 'Asia/Tokyo'; SELECT 1 / 0", "22012")
 db.lists("SHOW TimeZone", ["UTC"])
 db.run("BEGIN; CREATE VIEW one AS SELECT 1 AS n; ROLLBACK")
-same(db.notices, ["CREATE, ALTER and the DROP of a view, stream or function stay, because each commits by itself"])
+same(db.notices, ["CREATE, ALTER and the DROP of a view, stream, function or index stay, because each commits by itself"])
 
 running = db.start_endless()
 eventually(other.endless_ids)

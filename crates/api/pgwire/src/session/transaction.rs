@@ -151,7 +151,7 @@ impl Session<'_> {
     fn warn_of_lasting_effects(&mut self) -> Result<(), Error> {
         if self.changes.has_lasting_effects() {
             self.writer
-                .warn("CREATE, ALTER and the DROP of a view, stream or function stay, because each commits by itself")?;
+                .warn("CREATE, ALTER and the DROP of a view, stream, function or index stay, because each commits by itself")?;
         }
         Ok(())
     }

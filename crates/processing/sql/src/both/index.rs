@@ -30,6 +30,7 @@ use key_column::KeyColumn;
 use millstream_schema::FormerValues;
 use millstream_schema::key_identity::KeyIdentity;
 use millstream_schema::layout::{Layout, Part};
+use millstream_sql_dialect::Type;
 use millstream_task::TopicView;
 use millstream_types::{DeclaredIndex, IndexColumn};
 use millstream_upgrade::Meaning;
@@ -109,7 +110,12 @@ impl IndexedTable {
         let column = |column: &IndexColumn| {
             let at = layout.schema.index_of(&column.name).ok()?;
             let is_field = matches!(layout.parts[at], Part::Field(_));
-            KeyColumn::of(layout, at, column.is_descending).filter(|_| is_field)
+            // Queries do not compare these by their texts.
+            let is_sorted = !matches!(
+                Type::of(layout.schema.field(at)),
+                Type::Json | Type::Jsonb | Type::Time | Type::Interval
+            );
+            KeyColumn::of(layout, at, column.is_descending).filter(|_| is_field && is_sorted)
         };
         let mut columns = Vec::from_iter(index.columns.iter().map_while(column));
         let is_descending = columns.last()?.is_descending;

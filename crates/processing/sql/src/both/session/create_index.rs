@@ -17,6 +17,8 @@ pub struct CreateIndex {
     pub table: String,
     /// The columns before the first expression; none for another method.
     pub columns: Vec<IndexColumn>,
+    /// Set if it asks for another place of nulls than the default, which no index has.
+    pub moves_nulls: bool,
     pub if_not_exists: bool,
     /// Set if the statement does not wait for the build.
     pub is_concurrent: bool,
@@ -32,7 +34,7 @@ impl CreateIndex {
         let table = words.table()?;
         let method = words.skip_over("USING").then(|| words.name()).transpose()?;
         let items = words.list(|words| Ok(column(words.text_until(&[","])?)))?;
-        let mut columns = Vec::from_iter(items.into_iter().map_while(|item| item));
+        let (mut columns, moved): (Vec<_>, Vec<_>) = items.into_iter().map_while(|it| it).unzip();
         if method.is_some_and(|method| !METHODS.contains(&method.as_str())) {
             columns.clear();
         }
@@ -40,25 +42,33 @@ impl CreateIndex {
             name: name.and_then(|mut path| path.pop()),
             table,
             columns,
+            moves_nulls: moved.contains(&true),
             if_not_exists,
             is_concurrent,
         })
     }
 }
 
-/// Returns `None` for an expression.
-fn column(item: &str) -> Option<IndexColumn> {
+/// Returns a column and whether it moves its nulls, or `None` for an expression.
+fn column(item: &str) -> Option<(IndexColumn, bool)> {
     let mut words = Words::new(item).ok()?;
     let name = words.name().ok()?;
     let mut is_descending = false;
+    let mut moves_nulls = false;
     while words.end().is_err() {
         is_descending |= words.follows("DESC");
+        moves_nulls |= words.follows(if is_descending {
+            "NULLS LAST"
+        } else {
+            "NULLS FIRST"
+        });
         words.path().ok()?;
     }
-    Some(IndexColumn {
+    let column = IndexColumn {
         name,
         is_descending,
-    })
+    };
+    Some((column, moves_nulls))
 }
 
 pub(crate) fn drop(words: &mut Words<'_>) -> Result<Command, Error> {
